@@ -11,6 +11,7 @@ mod log;
 mod pid_file;
 mod scheduling;
 mod service_manager;
+mod subcommands;
 #[cfg(unix)]
 mod syslog;
 mod telemetry;
@@ -22,12 +23,11 @@ use error::LaunchError;
 use larder_base::allocator;
 use larder_base::files::FileIoError;
 use larder_base::memory;
-use larder_cli::signals::Signals;
-use larder_cli::{backup, cluster, health, import, rdb, top, up};
 use larder_config::{Config, Invocation, NamedVariants, NodeConfig};
 use larder_engine::Engine;
 use larder_engine::cache::RULES_FILE;
 use larder_operations::{departure, saving};
+use larder_process::signals::Signals;
 use log::LogWriter;
 use pid_file::PidFile;
 use service_manager::{LOADING_INTERVAL, ServiceManager};
@@ -40,6 +40,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
+use subcommands::SUBCOMMANDS;
 
 /// The log message when a node has loaded its data and serves clients. Scripts and test containers wait for Redis's sentence, and others for
 /// `ready`.
@@ -52,36 +53,18 @@ const ERROR_WRITE_MAX: Duration = Duration::from_secs(1);
 
 /// Runs the program with this command line and environment. Returns the exit code.
 pub fn run(args: impl Iterator<Item = OsString>, env: impl Iterator<Item = (OsString, OsString)>) -> ExitCode {
-    match larder_config::read(arguments::take(args), env) {
+    match larder_config::read_with(SUBCOMMANDS, arguments::take(args), env) {
         Ok(Invocation::Print(printed)) => {
             // The reader may close the pipe early, as `head` does.
             let _ = io::stdout().write_all(printed.text(io::stdout().is_terminal()).as_bytes());
             ExitCode::SUCCESS
         }
-        Ok(Invocation::Rdb(job)) => exit_code(rdb::run(&job)),
-        Ok(Invocation::Import(job)) => exit_code(import::run(&job)),
-        Ok(Invocation::Demo(job)) => exit_code(demo::run(job)),
-        Ok(Invocation::Up(folder)) => exit_code(up::run(Path::new(&folder))),
-        Ok(Invocation::Cluster(job, config)) => exit_code(cluster::run(&job, &config)),
-        #[cfg(larder_without = "sites")]
-        Ok(Invocation::Sites(..)) => fail(crate::StartError::NotBuilt("sites")),
-        #[cfg(not(larder_without = "sites"))]
-        Ok(Invocation::Sites(job, config)) => exit_code(larder_sites_feature::cli::run(&job, &config)),
-        Ok(Invocation::Top(job, config)) => exit_code(top::run(&job, &config)),
-        Ok(Invocation::Advise(job, config)) => exit_code(larder_advisor::cli::run(&job, &config)),
-        Ok(Invocation::Health(job, config)) => exit_code(health::run(&job, &config)),
-        Ok(Invocation::Backup(job, config)) => exit_code(backup::run(&job, &config)),
-        #[cfg(larder_without = "origins")]
-        Ok(Invocation::Origins(..)) => fail(crate::StartError::NotBuilt("origins")),
-        #[cfg(not(larder_without = "origins"))]
-        Ok(Invocation::Origins(job, config)) => exit_code(larder_origin_feature::cli::run(&job, &config)),
+        Ok(Invocation::Subcommand(call, config)) => {
+            (call.row.run)(&call.matches, &config).map_or_else(fail, |()| ExitCode::SUCCESS)
+        }
         Ok(Invocation::Run(run)) => serve(*run).unwrap_or_else(|error| fail_with_time_limit(error.to_string())),
         Err(errors) => fail(errors),
     }
-}
-
-fn exit_code(result: Result<(), impl Display>) -> ExitCode {
-    result.map_or_else(fail, |()| ExitCode::SUCCESS)
 }
 
 fn fail(error: impl Display) -> ExitCode {

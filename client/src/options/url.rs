@@ -2,6 +2,7 @@
 
 use super::{Address, Options, Protocol, Reads};
 use crate::error::Error;
+use larder_wire::url::{AddressError, EarlyQuestionMark, UrlParts, host_and_port};
 use std::time::Duration;
 
 const PORT: u16 = 6379;
@@ -135,19 +136,17 @@ pub(super) fn parse(url: &str) -> Result<Options, Error> {
             "{scheme}:// needs a system with Unix sockets; use larder://HOST:PORT instead"
         )));
     }
-    let (rest, settings) = rest.split_once('?').unwrap_or((rest, ""));
+    let parts = UrlParts::split(rest, EarlyQuestionMark::StartsQuery);
     let mut options = Options::new("", PORT);
     options.tls = *transport == Transport::Tls;
     let login = if *transport == Transport::Unix {
-        let (login, path) = login_and_path(rest);
+        let (login, path) = login_and_path(rest.split('?').next().unwrap_or(rest));
         options.servers = vec![socket(scheme, path)?];
         login
     } else {
-        // A password may contain an `@` or a `/` that is not encoded.
-        let (login, rest) = rest.rsplit_once('@').map_or((None, rest), |(login, rest)| (Some(login), rest));
-        let (hosts, mut database) = rest.split_once('/').unwrap_or((rest, ""));
+        let mut database = parts.path;
         let port = if is_sentinel { SENTINEL_PORT } else { PORT };
-        options.servers = hosts.split(',').map(|host| address(host, port)).collect::<Result<_, _>>()?;
+        options.servers = parts.hosts.split(',').map(|host| address(host, port)).collect::<Result<_, _>>()?;
         if is_sentinel && !database.bytes().all(|byte| byte.is_ascii_digit()) {
             let (service, rest) = database.split_once('/').unwrap_or((database, ""));
             options.sentinel = Some(decoded(service)?);
@@ -157,12 +156,12 @@ pub(super) fn parse(url: &str) -> Result<Options, Error> {
             options.database =
                 database.parse().map_err(|_| Error::Config(format!("the database '{database}' is not {NUMBER}")))?;
         }
-        login
+        parts.login
     };
     if let Some(login) = login {
         (options.user, options.password) = user_and_password(login)?;
     }
-    let options = settings.split('&').filter(|setting| !setting.is_empty()).try_fold(options, apply)?;
+    let options = parts.options().try_fold(options, apply)?;
     if options.user.is_some() && options.password.is_none() {
         return Err(Error::Config("the URL has a user but no password; write USER:PASSWORD@ or :PASSWORD@".to_owned()));
     }
@@ -224,26 +223,19 @@ fn set_sentinel_password(options: Options, text: &str) -> Option<Options> {
 }
 
 fn address(text: &str, default_port: u16) -> Result<Address, Error> {
-    let invalid = |problem: &str| {
+    let (host, port) = host_and_port(text, default_port).map_err(|error| {
+        let problem = match error {
+            AddressError::NoClosingBracket => "no closing bracket",
+            AddressError::NoHost => "no host",
+            AddressError::InvalidPort => "no port from 1 to 65535",
+            AddressError::TextAfterBracket => "unexpected text after its closing bracket",
+        };
         Error::Config(format!("the server '{text}' has {problem}; write HOST or HOST:PORT, and [::1]:6379 for IPv6"))
-    };
-    let (host, port) = match text.strip_prefix('[') {
-        Some(inner) => inner.split_once(']').ok_or_else(|| invalid("no closing bracket"))?,
-        None => text.find(':').map_or((text, ""), |at| text.split_at(at)),
-    };
-    if host.is_empty() {
-        return Err(invalid("no host"));
-    }
-    let port = match port.strip_prefix(':') {
-        Some(port) => port.parse().ok().filter(|port| *port > 0).ok_or_else(|| invalid("no port from 1 to 65535"))?,
-        None if port.is_empty() => default_port,
-        None => return Err(invalid("unexpected text after its closing bracket")),
-    };
+    })?;
     Ok(Address { host: host.to_owned(), port })
 }
 
-fn apply(options: Options, text: &str) -> Result<Options, Error> {
-    let (name, value) = text.split_once('=').unwrap_or((text, ""));
+fn apply(options: Options, (name, value): (&str, &str)) -> Result<Options, Error> {
     let Some(setting) = URL_OPTIONS.iter().find(|setting| setting.name == name) else {
         return Err(unknown("option", name, URL_OPTIONS.iter().map(|setting| setting.name)));
     };

@@ -5,3 +5,5 @@
 pub mod connection;
 pub mod resp;
 pub mod slot;
+#[doc(hidden)]
+pub mod url;

@@ -9,7 +9,7 @@ use std::ffi::OsString;
 pub fn take(args: impl Iterator<Item = OsString>) -> std::vec::IntoIter<OsString> {
     let args: Vec<OsString> = args.collect();
     #[cfg(target_os = "linux")]
-    linux::hide(&larder_config::secrets(args.iter().cloned()));
+    linux::hide(&larder_config::secrets(super::subcommands::SUBCOMMANDS, args.iter().cloned()));
     args.into_iter()
 }
 

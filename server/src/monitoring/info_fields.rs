@@ -1,5 +1,6 @@
 //! The fields of `INFO` and `CLUSTER INFO` by name.
 
+use larder_base::info::{self, Info};
 use larder_commands::cluster::cluster_info_text;
 use larder_commands::server::info::info_text;
 use larder_engine::Engine;
@@ -17,8 +18,7 @@ impl InfoFields {
         if engine.cluster.is_on() {
             text.push_str(&cluster_info_text(engine, engine.cluster.view()));
         }
-        let fields = text.lines().filter_map(|line| line.split_once(':'));
-        InfoFields(fields.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
+        InfoFields(Info::new(text).fields().map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
     }
 
     /// The value of a field, or an empty text if it is missing.
@@ -38,6 +38,6 @@ impl InfoFields {
     /// The replicas, each as its parts by name: `ip`, `port`, `state`, `offset` and `lag`.
     pub fn replicas(&self) -> Vec<HashMap<&str, &str>> {
         let lines = (0..).map_while(|number| self.0.get(&format!("slave{number}")));
-        lines.map(|line| line.split(',').filter_map(|part| part.split_once('=')).collect()).collect()
+        lines.map(|line| info::parts(line).collect()).collect()
     }
 }

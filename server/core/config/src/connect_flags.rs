@@ -1,12 +1,14 @@
 //! The flags by which commands such as `larder top` encrypt their connection to a node and log in. They have the names
 //! that redis-cli uses, which has no `--verify-host`.
 
-use clap::{Arg, ArgAction, ArgMatches, ValueHint};
+use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint};
 use std::path::PathBuf;
 
 /// How to connect to a node. The password is the setting `requirepass`, so it can also come from a variable or a file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ConnectOptions {
+    /// `HOST:PORT` of a node. The default is this machine and the setting `port`.
+    pub at: Option<String>,
     /// Whether `--tls` or another flag for TLS was given.
     pub tls: bool,
     /// The authorities to trust.
@@ -27,14 +29,16 @@ pub struct ConnectOptions {
     pub user: Option<String>,
 }
 
-/// The flags that are not settings when they follow a command.
-pub(crate) const NAMES: &[&str] =
-    &["tls", "cacert", "cacertdir", "cert", "key", "sni", "verify-host", "insecure", "user"];
-
 /// The flag that stands for `--requirepass` when it follows a command.
 pub(crate) const PASSWORD: &str = "pass";
 
-/// The flags of every command that connects to a node.
+/// Adds `--at`, which chooses `node`, and the other flags of a connection.
+pub fn add(command: Command, node: &str) -> Command {
+    let help = format!("{node} [default: this machine, at the configured port]");
+    command.arg(Arg::new("at").long("at").value_name("HOST:PORT").help(help)).args(args())
+}
+
+/// The flags of every command that connects to a node, except `--at`.
 pub(crate) fn args() -> [Arg; 10] {
     let flag = |name: &'static str, help: &'static str| Arg::new(name).long(name).help(help);
     let file = |name, help| {
@@ -58,8 +62,8 @@ pub(crate) fn args() -> [Arg; 10] {
 }
 
 impl ConnectOptions {
-    /// Reads the flags of [`args`].
-    pub(crate) fn of(matches: &ArgMatches) -> ConnectOptions {
+    /// Reads the flags of [`add`].
+    pub fn of(matches: &ArgMatches) -> ConnectOptions {
         let path = |name: &str| matches.get_one::<PathBuf>(name).cloned();
         let for_tls = ConnectOptions {
             tls: matches.get_flag("tls"),
@@ -70,41 +74,13 @@ impl ConnectOptions {
             insecure: matches.get_flag("insecure"),
             cert: path("cert"),
             key: path("key"),
-            user: None,
+            ..ConnectOptions::default()
         };
-        ConnectOptions { tls: for_tls != ConnectOptions::default(), user: matches.get_one("user").cloned(), ..for_tls }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{ClusterAction, Invocation, read, secrets};
-    use std::ffi::OsString;
-
-    fn words(line: &str) -> impl Iterator<Item = OsString> {
-        line.split(' ').map(OsString::from)
-    }
-
-    #[test]
-    fn a_command_takes_the_flags_of_redis_cli() {
-        let line = "larder cluster drain --cacert=ca --cert c --key k --pass hush --user app 7001";
-        let Ok(Invocation::Cluster(job, config)) = read(words(line), std::iter::empty()) else { panic!("{line}") };
-        let [cacert, cert, key] = ["ca", "c", "k"].map(|path| Some(path.into()));
-        assert_eq!(
-            job.connect,
-            ConnectOptions { tls: true, cacert, cert, key, user: Some("app".into()), ..ConnectOptions::default() }
-        );
-        assert_eq!(job.action, ClusterAction::Drain { node: "7001".into(), cancel: false });
-        assert_eq!(config.requirepass, "hush");
-        assert!(secrets(words(line)).contains(&"hush".to_owned()));
-    }
-
-    #[test]
-    fn other_commands_do_not() {
-        for line in ["larder --tls", "larder --pass hush", "larder up folder --tls", "larder health --cert c"] {
-            assert!(read(words(line), std::iter::empty()).is_err(), "{line}");
+        ConnectOptions {
+            tls: for_tls != ConnectOptions::default(),
+            at: matches.get_one("at").cloned(),
+            user: matches.get_one("user").cloned(),
+            ..for_tls
         }
-        assert!(read(words("larder config explain user --user app on nopass"), std::iter::empty()).is_ok());
     }
 }

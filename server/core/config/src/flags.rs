@@ -1,16 +1,11 @@
 //! The command line, parsed with `clap`.
 
-use super::backup_flags::{self, BackupCommand};
-use super::cluster_flags::{self, ClusterCommand};
-use super::demo_flags::{self, DemoCommand};
 use super::explain::StyledText;
-use super::import_flags::{self, ImportCommand};
-use super::inspect_flags::{self, HealthCommand, SitesCommand, TopCommand};
 use super::kind::SettingKind;
-use super::origins_flags::{self, OriginsCommand};
+use super::manual;
 use super::raw::{ConfigError, ErrorSubject, ParsedSource, RawSetting, SettingSource, split_args};
-use super::rdb_flags::{self, RdbCommand};
 use super::setting_flags::join_flag_args;
+use super::subcommand::{self, Subcommand, SubcommandCall};
 use super::suggest;
 use super::table::{Effect, SETTINGS, Setting, SettingId};
 use clap::builder::styling::{AnsiColor, Styles};
@@ -29,28 +24,8 @@ pub enum CliAction {
     Print(StyledText),
     /// Describe one setting or all of them.
     Explain { name: Option<String>, json: bool },
-    /// Inspect an RDB file.
-    Rdb(RdbCommand),
-    /// Inspect or change a cluster.
-    Cluster(ClusterCommand),
-    /// Show the links to other sites.
-    Sites(SitesCommand),
-    /// Show what fills and uses a node.
-    Top(TopCommand),
-    /// Show what hurts the database, and rules that would help.
-    Advise(TopCommand),
-    /// Check whether a node can serve clients.
-    Health(HealthCommand),
-    /// Write or restore a backup.
-    Backup(BackupCommand),
-    /// Copy the keys of a running server to another one.
-    Import(ImportCommand),
-    /// Check an origins file, or print its triggers.
-    Origins(OriginsCommand),
-    /// Demonstrate a protection on temporary nodes.
-    Demo(DemoCommand),
-    /// Run all nodes of a directory.
-    Up(OsString),
+    /// Run a subcommand.
+    Subcommand(SubcommandCall),
 }
 
 /// A parsed command line.
@@ -65,18 +40,19 @@ pub struct CommandLine {
 }
 
 /// Parses a command line. The first argument is the name of the program.
-pub fn read(args: impl Iterator<Item = OsString>) -> CommandLine {
+pub fn read(subcommands: &'static [Subcommand], args: Vec<OsString>) -> CommandLine {
+    let command = command(subcommands);
     let mut parsed = ParsedSource::default();
-    let mut args = join_flag_args(args, &mut parsed);
-    if let Some(error) = unknown_command(&args) {
+    let mut args = join_flag_args(&command, args.into_iter(), &mut parsed);
+    if let Some(error) = unknown_command(&command, &args) {
         parsed.errors.push(error);
         return CommandLine { action: CliAction::Run, file: None, settings: parsed };
     }
-    help_as_flag(&mut args);
-    let (action, file) = match command_for(&args).try_get_matches_from(args) {
+    help_as_flag(&command, &mut args);
+    let (action, file) = match with_help_for(command, &args).try_get_matches_from(args) {
         Ok(matches) => {
             settings(&matches, &mut parsed);
-            (action_of(&matches), matches.get_one("file").cloned())
+            (action_of(subcommands, &matches), matches.get_one("file").cloned())
         }
         Err(error) if is_help(&error) => {
             (CliAction::Print(StyledText::styled(error.render().ansi().to_string())), None)
@@ -89,10 +65,10 @@ pub fn read(args: impl Iterator<Item = OsString>) -> CommandLine {
     CommandLine { action, file, settings: parsed }
 }
 
-/// [`command`], whose help lists the settings only if the command line runs a node. Commands accept them all the same.
-fn command_for(args: &[OsString]) -> Command {
-    let has_command = args.iter().skip(1).any(|arg| COMMANDS.iter().any(|command| arg == command));
-    command().mut_args(|arg| if has_command && arg.is_global_set() { arg.hide(true) } else { arg })
+/// Lists the settings in the help only if the command line runs a node. Commands accept them all the same.
+fn with_help_for(command: Command, args: &[OsString]) -> Command {
+    let has_command = args.iter().skip(1).any(|arg| command.find_subcommand(arg).is_some());
+    command.mut_args(|arg| if has_command && arg.is_global_set() { arg.hide(true) } else { arg })
 }
 
 /// Whether clap's message is help rather than an error. Clap also prints help if a subcommand is missing.
@@ -106,40 +82,19 @@ fn first_sentence(text: &str) -> String {
     text.strip_prefix("error: ").unwrap_or(text).to_owned()
 }
 
-fn action_of(matches: &ArgMatches) -> CliAction {
+fn action_of(subcommands: &'static [Subcommand], matches: &ArgMatches) -> CliAction {
     if matches.get_flag("version") {
         return CliAction::Print(StyledText::styled(version()));
     }
-    if let Some(command) = BackupCommand::of(matches) {
-        return CliAction::Backup(command);
+    let Some((name, matches)) = matches.subcommand() else { return CliAction::Run };
+    if let Some(row) = subcommands.iter().find(|row| (row.flags)().get_name() == name) {
+        return CliAction::Subcommand(SubcommandCall { row, matches: matches.clone() });
     }
-    if let Some(command) = ImportCommand::of(matches) {
-        return CliAction::Import(command);
+    if name == manual::COMMAND {
+        return CliAction::Print(StyledText::styled(manual::generate(&command(subcommands), matches)));
     }
-    if let Some(command) = OriginsCommand::of(matches) {
-        return CliAction::Origins(command);
-    }
-    if let Some(("up", options)) = matches.subcommand() {
-        return CliAction::Up(options.get_one("folder").cloned().unwrap_or_default());
-    }
-    if let Some(action) = inspect_flags::action_of(matches) {
-        return action;
-    }
-    if let Some(command) = ClusterCommand::of(matches) {
-        return CliAction::Cluster(command);
-    }
-    if let Some(command) = RdbCommand::of(matches) {
-        return CliAction::Rdb(command);
-    }
-    if let Some(command) = DemoCommand::of(matches) {
-        return CliAction::Demo(command);
-    }
-    match matches.subcommand().and_then(|(_, group)| group.subcommand()) {
-        Some((_, explain)) => {
-            CliAction::Explain { name: explain.get_one("name").cloned(), json: explain.get_flag("json") }
-        }
-        None => CliAction::Run,
-    }
+    let explain = deepest(matches);
+    CliAction::Explain { name: explain.get_one("name").cloned(), json: explain.get_flag("json") }
 }
 
 /// The format of `redis-server -v`. Scripts parse `v=` and compare it with the version of Redis that they need.
@@ -170,31 +125,25 @@ fn deepest(matches: &ArgMatches) -> &ArgMatches {
     }
 }
 
-/// The first words of all commands, except `help`.
-const COMMANDS: &[&str] = &[
-    "config", "rdb", "cluster", "sites", "top", "advise", "health", "backup", "restore", "import", "origins", "up",
-    "demo",
-];
-
 /// The error for a first argument that looks like a command, but is neither one nor a file.
-fn unknown_command(args: &[OsString]) -> Option<ConfigError> {
+fn unknown_command(command: &Command, args: &[OsString]) -> Option<ConfigError> {
+    let names: Vec<&str> = command.get_subcommands().map(Command::get_name).collect();
     let first = args.iter().skip(1).find(|arg| !arg.as_encoded_bytes().starts_with(b"-"))?;
     let name = first.to_str().filter(|name| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-'))?;
-    if name.is_empty() || name == "help" || COMMANDS.contains(&name) || Path::new(name).exists() {
+    if name.is_empty() || name == "help" || names.contains(&name) || Path::new(name).exists() {
         return None;
     }
-    let hint = match suggest::nearest(name, COMMANDS.iter().copied()) {
+    let hint = match suggest::nearest(name, names.iter().copied()) {
         Some(similar) => format!("did you mean larder {similar}?"),
-        None => format!("the commands are {} and help; without one, larder runs a node", COMMANDS.join(", ")),
+        None => format!("the commands are {} and help; without one, larder runs a node", names.join(", ")),
     };
     let error = ConfigError::new(format_args!("larder {name}"), "there is no such command or file");
     Some(ConfigError { hint: Some(hint), about: ErrorSubject::Command, ..error })
 }
 
 /// Turns `help cluster` and `cluster help` into `cluster --help`.
-fn help_as_flag(args: &mut Vec<OsString>) {
-    let is_group =
-        |arg: &OsString| ["config", "rdb", "cluster", "sites", "origins", "demo"].iter().any(|group| arg == group);
+fn help_as_flag(command: &Command, args: &mut Vec<OsString>) {
+    let is_group = |arg: &OsString| command.find_subcommand(arg).is_some_and(Command::has_subcommands);
     let place = if args.get(1).is_some_and(is_group) { 2 } else { 1 };
     if args.get(place).is_some_and(|arg| arg == "help") && !Path::new("help").exists() {
         args.remove(place);
@@ -202,7 +151,8 @@ fn help_as_flag(args: &mut Vec<OsString>) {
     }
 }
 
-pub(crate) fn command() -> Command {
+/// The whole command line, with the settings and these subcommands.
+pub fn command(subcommands: &[Subcommand]) -> Command {
     let file = Arg::new("file")
         .value_name("FILE")
         .value_hint(ValueHint::FilePath)
@@ -221,42 +171,18 @@ pub(crate) fn command() -> Command {
         .arg(file)
         .arg(version)
         .args(SETTINGS.iter().map(setting))
-        .subcommand(demo_flags::command())
         .subcommand(config())
-        .subcommand(rdb_flags::command())
-        .subcommand(cluster_flags::command())
-        .subcommands(inspect_flags::commands())
-        .subcommands(backup_flags::commands())
-        .subcommand(import_flags::command())
-        .subcommand(origins_flags::command())
-        .subcommand(up())
+        .subcommands(subcommands.iter().map(|row| (row.flags)()))
+        .subcommand(manual::flags())
         .after_long_help(after_help())
         .after_help("Every setting is a flag; --help describes them all.")
 }
 
 fn config() -> Command {
     let name = Arg::new("name").value_name("SETTING").help("The setting to describe");
-    let json = Arg::new("json").long("json").action(ArgAction::SetTrue).help("Print JSON");
-    let explain = Command::new("explain")
-        .about("Print settings with their values, sources, defaults and accepted values")
-        .disable_version_flag(true)
-        .arg(name)
-        .arg(json);
-    Command::new("config")
-        .about("Inspect the configuration")
-        .disable_help_subcommand(true)
-        .subcommand_required(true)
-        .arg_required_else_help(true)
-        .subcommand(explain)
-}
-
-fn up() -> Command {
-    let folder = Arg::new("folder").value_name("FOLDER").required(true).value_parser(clap::value_parser!(OsString));
-    let folder = folder.value_hint(ValueHint::DirPath);
-    Command::new("up")
-        .about("Run all nodes of a directory as child processes with a common log, and stop them together")
-        .disable_version_flag(true)
-        .arg(folder.help("A directory with a configuration file per node, such as cluster-configs/six"))
+    let about = "Print settings with their values, sources, defaults and accepted values";
+    let explain = subcommand::command("explain", about).arg(name).arg(subcommand::json());
+    subcommand::group("config", "Inspect the configuration").subcommand(explain)
 }
 
 /// Settings without effect are accepted but hidden. `--help` lists their names at the end.
@@ -323,10 +249,9 @@ fn styles() -> Styles {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{ClusterAction, ConnectOptions, RdbAction};
 
     fn ask(words: &[&str]) -> CommandLine {
-        read(std::iter::once("larder").chain(words.iter().copied()).map(OsString::from))
+        read(&[], std::iter::once("larder").chain(words.iter().copied()).map(OsString::from).collect())
     }
 
     fn found(words: &[&str]) -> Vec<(&'static str, String)> {
@@ -344,11 +269,6 @@ mod tests {
             CliAction::Print(text) => text.text(false),
             other => panic!("{other:?}"),
         }
-    }
-
-    #[test]
-    fn the_command_definition_is_valid() {
-        command().debug_assert();
     }
 
     #[test]
@@ -467,7 +387,7 @@ mod tests {
         use std::os::unix::ffi::OsStringExt;
         let odd = OsString::from_vec(vec![0xff]);
         for words in [vec!["--dir".into(), odd.clone()], vec!["--bind".into(), odd.clone(), odd]] {
-            let command_line = read(std::iter::once("larder".into()).chain(words));
+            let command_line = read(&[], std::iter::once("larder".into()).chain(words).collect());
             assert!(
                 command_line.settings.errors[0].to_string().contains("UTF-8"),
                 "{:?}",
@@ -484,8 +404,8 @@ mod tests {
     #[test]
     fn help_may_be_a_command() {
         assert_eq!(printed(&["help"]), printed(&["--help"]));
-        assert_eq!(printed(&["help", "cluster"]), printed(&["cluster", "--help"]));
-        assert_eq!(printed(&["cluster", "help"]), printed(&["cluster", "--help"]));
+        assert_eq!(printed(&["help", "config"]), printed(&["config", "--help"]));
+        assert_eq!(printed(&["config", "help"]), printed(&["config", "--help"]));
     }
 
     #[test]
@@ -500,70 +420,11 @@ mod tests {
     }
 
     #[test]
-    fn rdb_has_two_subcommands() {
-        for (words, verb, json) in [
-            (&["rdb", "check", "dump.rdb"][..], RdbAction::Check, false),
-            (&["rdb", "stats", "--json", "dump.rdb"], RdbAction::Stats, true),
-        ] {
-            let job = RdbCommand { action: verb, file: "dump.rdb".into(), json };
-            assert!(matches!(ask(words).action, CliAction::Rdb(command_line) if command_line == job), "{words:?}");
-        }
-        assert!(printed(&["rdb"]).contains("check"));
-        assert!(errors(&["rdb", "check"])[0].contains("<FILE>"), "{:?}", errors(&["rdb", "check"]));
-    }
-
-    #[test]
     fn the_version_is_one_line() {
         let text = printed(&["-v"]);
         assert!(text.starts_with("Larder server v=8."), "{text}");
         assert!(text.contains(concat!(" larder=", env!("CARGO_PKG_VERSION"), " ")), "{text}");
         assert_eq!(text, printed(&["--version"]));
-    }
-
-    #[test]
-    fn cluster_subcommands() {
-        let job = |words: &[&str]| match ask(words) {
-            CommandLine { action: CliAction::Cluster(job), settings, .. } if settings.errors.is_empty() => job,
-            other => panic!("{words:?}: {other:?}"),
-        };
-        let status = job(&["cluster", "status", "--json", "--port", "7001"]);
-        assert_eq!(
-            status,
-            ClusterCommand { action: ClusterAction::Status, at: None, connect: ConnectOptions::default(), json: true }
-        );
-        let drain = job(&["cluster", "drain", "7005", "--at", "10.0.0.1:7001"]);
-        assert_eq!(drain.action, ClusterAction::Drain { node: "7005".into(), cancel: false });
-        assert_eq!(drain.at.as_deref(), Some("10.0.0.1:7001"));
-        assert_eq!(
-            job(&["cluster", "drain", "7005", "--cancel"]).action,
-            ClusterAction::Drain { node: "7005".into(), cancel: true }
-        );
-        assert_eq!(
-            job(&["cluster", "remove", "ab", "--force"]).action,
-            ClusterAction::Remove { node: "ab".into(), force: true }
-        );
-        assert_eq!(
-            job(&["cluster", "failover", "ab"]).action,
-            ClusterAction::Failover { node: "ab".into(), force: false }
-        );
-        assert_eq!(job(&["cluster", "replicas", "2"]).action, ClusterAction::Replicas { count: 2 });
-        assert!(
-            errors(&["cluster", "replicas", "9"])[0].contains("9 is not in 0..=5"),
-            "{:?}",
-            errors(&["cluster", "replicas", "9"])
-        );
-        assert!(errors(&["cluster", "drain"])[0].contains("required arguments were not provided"));
-        assert!(
-            matches!(ask(&["top", "--at", "h:1"]).action, CliAction::Top(job) if job.at == Some("h:1".into()) && !job.json)
-        );
-        assert!(
-            matches!(ask(&["health", "--at", "h:1"]).action, CliAction::Health(job) if job.at == Some("h:1".into()))
-        );
-        let demo = DemoCommand { scenario: demo_flags::DemoScenario::ColdStart, json: true };
-        assert!(matches!(ask(&["demo", "cold-start", "--json"]).action, CliAction::Demo(job) if job == demo));
-        assert!(
-            matches!(ask(&["up", "cluster-configs/six"]).action, CliAction::Up(folder) if folder == "cluster-configs/six")
-        );
     }
 
     #[test]
@@ -573,6 +434,5 @@ mod tests {
             assert!(text.contains(&format!("--{}", row.name)), "{}", row.name);
         }
         assert!(text.contains("activedefrag") && !text.contains("--activedefrag"));
-        assert!(printed(&["-h"]).lines().count() <= 30);
     }
 }

@@ -4,30 +4,22 @@
 //! Flags override environment variables, which override the configuration file, which overrides the defaults. Flags,
 //! variables, `--help`, `CONFIG GET` and `docs/reference/configuration.md` are generated from the rows in [`table`].
 
-mod backup_flags;
 pub mod checked;
 pub mod choices;
-mod cluster_flags;
-mod connect_flags;
-mod demo_flags;
+pub mod connect_flags;
 mod embedded;
 mod empty_secrets;
 pub mod explain;
 mod flags;
-pub mod import_flags;
-mod inspect_flags;
 mod kind;
 pub mod live;
 pub mod machine;
-#[cfg(test)]
 mod manual;
 mod no_effect;
 pub mod node_address;
-mod origins_flags;
 pub mod policies;
 mod quoting;
 pub mod raw;
-mod rdb_flags;
 mod redis_conf;
 mod redis_lines;
 pub mod rewrite;
@@ -36,6 +28,7 @@ mod rows_macro;
 mod setting_flags;
 pub mod site_peers;
 mod spelling;
+pub mod subcommand;
 mod suggest;
 pub mod system_values;
 pub mod table;
@@ -43,35 +36,30 @@ mod toml_file;
 mod typed;
 pub mod value;
 
-pub use backup_flags::{BackupAction, BackupCommand};
 pub use checked::Config;
 pub use choices::{
     Access, AppendSync, ChannelDefault, Durability, EvictionPolicy, HandOver, LogFormat, LogLevel, NamedVariants,
     RdbVersionCheck, Routing, Supervisor,
 };
-pub use cluster_flags::{ClusterAction, ClusterCommand};
 pub use connect_flags::ConnectOptions;
-pub use demo_flags::{DemoCommand, DemoScenario};
 pub use explain::StyledText;
 use flags::CliAction;
-pub use import_flags::{ImportCommand, ImportMode};
-pub use inspect_flags::{HealthCommand, SitesCommand, TopCommand};
+pub use flags::command as program_flags;
 pub use larder_base::memory::{self, Bytes};
 use larder_base::text_file;
 #[doc(hidden)]
 pub use larder_rules as rules;
 pub use live::LiveSettings;
 pub use machine::HostResources;
-pub use origins_flags::{OriginsAction, OriginsCommand};
 use raw::{ConfigError, ErrorSubject, ParsedSource, RawSetting, SettingSource};
 pub use raw::{ConfigFile, ConfigFormat, RawConfig};
-pub use rdb_flags::{RdbAction, RdbCommand};
 pub use site_peers::SitePeer;
 use std::ffi::{OsStr, OsString};
 use std::fmt;
 use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
+use subcommand::{SettingsUse, Subcommand, SubcommandCall};
 pub use value::{
     BindAddress, ClientMemoryLimit, CommandRename, KeyspaceEvents, OutputLimit, OutputLimits, RuleLine, UserLine,
 };
@@ -83,28 +71,8 @@ pub enum Invocation {
     Run(Box<NodeConfig>),
     /// Print a text and exit with status 0.
     Print(StyledText),
-    /// Inspect an RDB file.
-    Rdb(RdbCommand),
-    /// Inspect or change a cluster. The configuration tells how to connect to it.
-    Cluster(ClusterCommand, Box<Config>),
-    /// Show the links to other sites. The configuration tells how to connect to the nodes.
-    Sites(SitesCommand, Box<Config>),
-    /// Show what fills and uses a node. The configuration tells how to connect to it.
-    Top(TopCommand, Box<Config>),
-    /// Show what hurts the database, and rules that would help. The configuration tells how to connect to the nodes.
-    Advise(TopCommand, Box<Config>),
-    /// Check whether a node can serve clients. The configuration tells how to connect to it.
-    Health(HealthCommand, Box<Config>),
-    /// Write or restore a backup. The configuration tells how to connect to the nodes.
-    Backup(BackupCommand, Box<Config>),
-    /// Check an origins file, or print its triggers. The configuration names the default file.
-    Origins(OriginsCommand, Box<Config>),
-    /// Copy the keys of a running server to another one.
-    Import(ImportCommand),
-    /// Demonstrate a protection on temporary nodes.
-    Demo(DemoCommand),
-    /// Run all nodes of a directory.
-    Up(OsString),
+    /// Run a subcommand with these settings.
+    Subcommand(SubcommandCall, Box<Config>),
 }
 
 /// The validated settings of a node. [`NodeConfig::embedded`] creates them.
@@ -157,15 +125,16 @@ pub fn read(
     args: impl Iterator<Item = OsString>,
     env: impl Iterator<Item = (OsString, OsString)>,
 ) -> Result<Invocation, ConfigErrors> {
-    read_on_host(HostResources::detect(), args, env)
+    read_with(&[], args, env)
 }
 
-/// The values of secret settings among the arguments of a process, and addresses with a login.
-pub fn secrets(args: impl Iterator<Item = OsString>) -> Vec<String> {
-    let flags::CommandLine { action, settings, .. } = flags::read(args);
-    let urls = if let CliAction::Import(job) = action { vec![job.source, job.target] } else { Vec::new() };
-    let values = settings.entries.into_iter().filter(|entry| entry.id.row().secret).flat_map(|entry| entry.args);
-    values.filter(|word| !word.is_empty()).chain(urls.into_iter().filter(|url| url.contains('@'))).collect()
+/// Like [`read`], for a program with subcommands.
+pub fn read_with(
+    subcommands: &'static [Subcommand],
+    args: impl Iterator<Item = OsString>,
+    env: impl Iterator<Item = (OsString, OsString)>,
+) -> Result<Invocation, ConfigErrors> {
+    interpret(HostResources::detect(), flags::read(subcommands, args.collect()), env.collect())
 }
 
 /// Like [`read`], with a description of the machine.
@@ -174,33 +143,57 @@ pub fn read_on_host(
     args: impl Iterator<Item = OsString>,
     env: impl Iterator<Item = (OsString, OsString)>,
 ) -> Result<Invocation, ConfigErrors> {
-    let command_line = flags::read(args);
-    if let CliAction::Print(text) = command_line.action {
-        return Ok(Invocation::Print(text));
+    interpret(machine, flags::read(&[], args.collect()), env.collect())
+}
+
+/// The values of secret settings among the arguments of a process, and addresses with a login.
+pub fn secrets(subcommands: &'static [Subcommand], args: impl Iterator<Item = OsString>) -> Vec<String> {
+    let flags::CommandLine { action, settings, .. } = flags::read(subcommands, args.collect());
+    let values = settings.entries.into_iter().filter(|entry| entry.id.row().secret).flat_map(|entry| entry.args);
+    let mut secrets: Vec<String> = values.filter(|word| !word.is_empty()).collect();
+    if let CliAction::Subcommand(call) = action
+        && let SettingsUse::InAddresses(names) = call.row.settings
+    {
+        let addresses = names.iter().filter_map(|name| call.matches.get_one::<String>(name));
+        secrets.extend(addresses.filter(|address| address.contains('@')).cloned());
     }
-    if let CliAction::Demo(command) = command_line.action {
-        let errors = command_line.settings.errors;
-        return if errors.is_empty() { Ok(Invocation::Demo(command)) } else { Err(ConfigErrors { errors }) };
+    secrets
+}
+
+/// The invocation of a subcommand that reads no settings. An error among them may be a mistyped flag of the subcommand.
+fn without_settings(
+    call: SubcommandCall,
+    flags: ParsedSource,
+    machine: &HostResources,
+) -> Result<Invocation, ConfigErrors> {
+    let mut errors = flags.errors;
+    if let SettingsUse::InAddresses(_) = call.row.settings {
+        let name = (call.row.flags)().get_name().to_owned();
+        let problem = format!("larder {name} has no settings; write the login and TLS in each address");
+        errors.extend(flags.entries.iter().map(|entry| ConfigError::new(&entry.source, problem.as_str())));
     }
-    if let CliAction::Import(command) = command_line.action {
-        let mut errors = command_line.settings.errors;
-        let problem = "larder import has no settings; write the login and TLS in each address";
-        errors.extend(command_line.settings.entries.iter().map(|entry| ConfigError::new(&entry.source, problem)));
-        return if errors.is_empty() { Ok(Invocation::Import(command)) } else { Err(ConfigErrors { errors }) };
+    if !errors.is_empty() {
+        return Err(ConfigErrors { errors });
     }
-    if let CliAction::Up(folder) = command_line.action {
-        let errors = command_line.settings.errors;
-        return if errors.is_empty() { Ok(Invocation::Up(folder)) } else { Err(ConfigErrors { errors }) };
-    }
-    if let CliAction::Rdb(command) = command_line.action {
-        // No node runs, so settings do not matter. But an error may be a mistyped flag of the subcommand.
-        let errors = command_line.settings.errors;
-        return if errors.is_empty() { Ok(Invocation::Rdb(command)) } else { Err(ConfigErrors { errors }) };
-    }
+    Ok(Invocation::Subcommand(call, Box::new(Config::new(checked::SettingValues::defaults(machine)))))
+}
+
+fn interpret(
+    machine: HostResources,
+    command_line: flags::CommandLine,
+    env: Vec<(OsString, OsString)>,
+) -> Result<Invocation, ConfigErrors> {
+    let action = match command_line.action {
+        CliAction::Print(text) => return Ok(Invocation::Print(text)),
+        CliAction::Subcommand(call) if call.row.settings != SettingsUse::Read => {
+            return without_settings(call, command_line.settings, &machine);
+        }
+        action => action,
+    };
     if command_line.settings.errors.iter().any(|error| error.about == ErrorSubject::Command) {
         return Err(ConfigErrors { errors: command_line.settings.errors });
     }
-    let (variables, named) = raw::variables(env);
+    let (variables, named) = raw::variables(env.into_iter());
     let (mut parsed, file) = command_line.file.or(named).map_or_else(Default::default, |path| read_file(&path));
     parsed.append(variables);
     parsed.append(command_line.settings);
@@ -209,10 +202,10 @@ pub fn read_on_host(
     let raw = RawConfig { entries, file };
     let (values, invalid_values) = checked::check(&raw, &machine);
     errors.extend(invalid_values);
-    if errors.is_empty() && matches!(command_line.action, CliAction::Run | CliAction::Explain { .. }) {
+    if errors.is_empty() && matches!(action, CliAction::Run | CliAction::Explain { .. }) {
         errors.extend(checked::inconsistent_sites(&raw, &values));
     }
-    if matches!(command_line.action, CliAction::Run) {
+    if matches!(action, CliAction::Run) {
         let (refused, ignored) = empty_secrets::check(&empty_secrets, &raw, &Config::new(values.clone()));
         errors.extend(refused);
         notices.extend(ignored);
@@ -222,30 +215,12 @@ pub fn read_on_host(
         return Err(ConfigErrors { errors });
     }
     notices.extend(unknown.iter().map(|error| format!("{error}; the line is ignored")));
-    if let CliAction::Explain { name, json } = command_line.action {
+    if let CliAction::Explain { name, json } = action {
         let printed = explain::explain(name.as_deref(), json, &values, &raw);
         return printed.map(Invocation::Print).map_err(|error| ConfigErrors { errors: vec![error] });
     }
-    if let CliAction::Cluster(command) = command_line.action {
-        return Ok(Invocation::Cluster(command, Box::new(Config::new(values))));
-    }
-    if let CliAction::Sites(command) = command_line.action {
-        return Ok(Invocation::Sites(command, Box::new(Config::new(values))));
-    }
-    if let CliAction::Top(command) = command_line.action {
-        return Ok(Invocation::Top(command, Box::new(Config::new(values))));
-    }
-    if let CliAction::Advise(command) = command_line.action {
-        return Ok(Invocation::Advise(command, Box::new(Config::new(values))));
-    }
-    if let CliAction::Health(command) = command_line.action {
-        return Ok(Invocation::Health(command, Box::new(Config::new(values))));
-    }
-    if let CliAction::Backup(command) = command_line.action {
-        return Ok(Invocation::Backup(command, Box::new(Config::new(values))));
-    }
-    if let CliAction::Origins(command) = command_line.action {
-        return Ok(Invocation::Origins(command, Box::new(Config::new(values))));
+    if let CliAction::Subcommand(call) = action {
+        return Ok(Invocation::Subcommand(call, Box::new(Config::new(values))));
     }
     notices.extend(checked::notices(&raw, &values, &machine));
     Ok(Invocation::Run(Box::new(NodeConfig { config: Config::new(values), raw, machine, notices })))
@@ -416,12 +391,6 @@ mod tests {
     }
 
     #[test]
-    fn secrets_are_found_among_the_arguments() {
-        let args = "larder --requirepass one --port 7000 --MASTERAUTH=two --cluster-secret three cluster status";
-        assert_eq!(secrets(args.split(' ').map(OsString::from)), ["one", "two", "three"]);
-    }
-
-    #[test]
     fn a_variable_may_name_the_file() {
         let file = TempFile::new("variable.conf", "port 7000\n");
         assert_eq!(run(&[], &[("LARDER_CONFIG", file.path())]).config.port, 7000);
@@ -451,16 +420,6 @@ mod tests {
     }
 
     #[test]
-    fn unknown_commands_are_reported() {
-        let commands = "the commands are config, rdb, cluster, sites, top, advise, health, backup, restore, import, origins, up, demo and help; without one, larder runs a node";
-        assert_eq!(refused(&["inspect"]), format!("larder inspect: there is no such command or file; {commands}"));
-        assert_eq!(
-            refused(&["clsuter", "status"]),
-            "larder clsuter: there is no such command or file; did you mean larder cluster?"
-        );
-    }
-
-    #[test]
     fn a_node_listens_on_all_addresses_unless_it_is_in_a_cluster() {
         let binds = |args: &[&str]| run(args, &[]).config.values().get_by_name("bind").text();
         assert_eq!(binds(&["--requirepass", "x"]), "* -::*");
@@ -479,6 +438,18 @@ mod tests {
             ["--rule: 'hot:*' is a pattern, but rules take a prefix: use 'hot:' for all keys that begin with it. \
               Until then, the rule has no effect"]
         );
+    }
+
+    #[test]
+    fn rules_for_one_prefix_merge_within_a_source() {
+        let lines = |node: NodeConfig| node.config.rule.iter().map(RuleLine::line).collect::<Vec<_>>();
+        let merged = lines(run(&["--rule", "a: lease on lease-wait 2s ttl-jitter 20%", "--rule", "b: lease on"], &[]));
+        let parts = ["a: lease on ttl-jitter 10%", "b: lease on", "a: lease-wait 2s", "a: ttl-jitter 20%"];
+        assert_eq!(lines(run(&parts.map(|part| ["--rule", part]).concat(), &[])), merged);
+        let conf = TempFile::new("merged.conf", &parts.map(|part| format!("rule {part}\n")).concat());
+        assert_eq!(lines(run(&[conf.path()], &[])), merged);
+        assert_eq!(lines(run(&[conf.path(), "--rule", "a: ttl-jitter 5%"], &[])), ["a: ttl-jitter 5%"]);
+        assert!(refused(&["--rule", "a: lease on", "--rule", "a: leas off"]).contains("no field 'leas'"));
     }
 
     #[test]
@@ -514,13 +485,6 @@ mod tests {
         }
         let node = run(&["--site", "east", "--rule", "a: sites replicate", "--site-memory", "64kb"], &[]);
         assert_eq!(node.config.site_memory, Bytes(64 << 10));
-    }
-
-    #[test]
-    fn sites_status_takes_the_options_of_a_connection() {
-        let args = ["sites", "status", "--json", "--user", "ops", "--port", "7101"];
-        let Ok(Invocation::Sites(job, config)) = start(&args, &[]) else { panic!() };
-        assert_eq!((job.json, job.connect.user.as_deref(), config.port), (true, Some("ops"), 7101));
     }
 
     #[test]

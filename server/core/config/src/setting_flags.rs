@@ -7,20 +7,22 @@
 use super::kind::SettingKind;
 use super::raw::{ConfigError, ParsedSource};
 use super::table::{self, SettingId};
-use super::{connect_flags, import_flags, no_effect, origins_flags, quoting};
+use super::{connect_flags, no_effect, quoting};
+use clap::Command;
 use std::ffi::{OsStr, OsString};
 use std::iter::Peekable;
 use std::path::Path;
 
-/// The commands that have [`connect_flags::args`].
-const CONNECTING_COMMANDS: &[&str] = &["cluster", "sites", "top", "advise", "health", "backup", "restore"];
-
-/// Flags that are not settings.
-const OTHER_FLAGS: &[&str] = &["help", "version", "json", "force", "yes", "cancel", "at", "as-new"];
+/// The flags of the program itself that are not settings.
+const OWN_FLAGS: &[&str] = &["help", "version"];
 
 /// Turns the flag of each setting into one argument `--name=value`, where the value contains all arguments of the flag.
 /// Removes flags that are not settings, and reports them.
-pub(crate) fn join_flag_args(args: impl Iterator<Item = OsString>, parsed: &mut ParsedSource) -> Vec<OsString> {
+pub(crate) fn join_flag_args(
+    program: &Command,
+    args: impl Iterator<Item = OsString>,
+    parsed: &mut ParsedSource,
+) -> Vec<OsString> {
     let mut args = args.peekable();
     let mut out: Vec<OsString> = args.next().into_iter().collect();
     args.next_if(is_redis_server);
@@ -32,21 +34,20 @@ pub(crate) fn join_flag_args(args: impl Iterator<Item = OsString>, parsed: &mut 
         // As in Redis, `"--port 7000"` is a flag and its value in one argument.
         let end = flag.find(|letter: char| letter == '=' || letter.is_ascii_whitespace()).unwrap_or(flag.len());
         let (name, rest) = flag.split_at(end);
-        let connects = out.iter().any(|word| CONNECTING_COMMANDS.iter().any(|command| word == command));
-        let id = table::find(if connects && name == connect_flags::PASSWORD { "requirepass" } else { name });
-        if connects && connect_flags::NAMES.contains(&name) {
+        let commands: Vec<&Command> = out.iter().skip(1).filter_map(|word| program.find_subcommand(word)).collect();
+        let is_of_command = |name: &str| commands.iter().any(|command| has_flag(command, name));
+        let is_password = name == connect_flags::PASSWORD && is_of_command(name);
+        let id = table::find(if is_password { "requirepass" } else { name });
+        if is_of_command(name) && !is_password {
             out.push(arg);
         } else if let (Some(id), Some(value)) = (id, rest.strip_prefix('=')) {
             out.push(flag_of(id, value.as_ref()));
         } else if let Some(id) = id {
-            match values_after(id, rest, &mut args).and_then(|values| value_of(id, values)) {
+            match values_after(id, rest, &mut args, &is_of_command).and_then(|values| value_of(id, values)) {
                 Ok(value) => out.push(flag_of(id, &value)),
                 Err(error) => parsed.errors.push(error),
             }
-        } else if OTHER_FLAGS.contains(&name)
-            || origins_flags::NAMES.contains(&name) && out.iter().any(|word| word == "origins")
-            || import_flags::NAMES.contains(&name) && out.iter().any(|word| word == "import")
-        {
+        } else if OWN_FLAGS.contains(&name) || !commands.is_empty() && has_flag(program, name) {
             out.push(arg);
         } else {
             while args.next_if(is_value).is_some() {}
@@ -57,6 +58,12 @@ pub(crate) fn join_flag_args(args: impl Iterator<Item = OsString>, parsed: &mut 
         }
     }
     out
+}
+
+/// Whether a command, or any command below it, has a flag.
+fn has_flag(command: &Command, name: &str) -> bool {
+    command.get_arguments().any(|arg| arg.get_long() == Some(name))
+        || command.get_subcommands().any(|inner| has_flag(inner, name))
 }
 
 /// Whether an argument is the name of another server's program. Container settings repeat it in front of the flags.
@@ -70,6 +77,7 @@ fn values_after(
     id: SettingId,
     same_arg: &str,
     args: &mut Peekable<impl Iterator<Item = OsString>>,
+    is_of_command: &dyn Fn(&str) -> bool,
 ) -> Result<Vec<OsString>, ConfigError> {
     let kind = &id.row().kind;
     let error = |problem| ConfigError::new(format_args!("--{}", id.row().name), problem);
@@ -80,7 +88,7 @@ fn values_after(
     } else if values.is_empty() {
         // A password may start with dashes.
         let is_text = matches!(kind, SettingKind::Text { .. });
-        values.extend(args.next_if(|arg| is_value(arg) || is_text && !is_known_flag(arg)));
+        values.extend(args.next_if(|arg| is_value(arg) || is_text && !is_known_flag(arg, is_of_command)));
     } else if values.len() > 1 {
         let hint = Some(format!("allowed: {}", id.row().kind.allowed()));
         return Err(ConfigError { hint, ..error("wrong number of arguments") });
@@ -96,10 +104,10 @@ fn is_value(arg: &OsString) -> bool {
     !arg.as_encoded_bytes().starts_with(b"--")
 }
 
-fn is_known_flag(arg: &OsString) -> bool {
+fn is_known_flag(arg: &OsString, is_of_command: &dyn Fn(&str) -> bool) -> bool {
     let flag = arg.to_str().and_then(|arg| arg.strip_prefix("--"));
     let name = flag.and_then(|flag| flag.split(['=', ' ']).next());
-    name.is_none_or(|name| table::find(name).is_some() || OTHER_FLAGS.contains(&name))
+    name.is_none_or(|name| table::find(name).is_some() || OWN_FLAGS.contains(&name) || is_of_command(name))
 }
 
 fn flag_of(id: SettingId, value: &OsStr) -> OsString {

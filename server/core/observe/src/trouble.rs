@@ -25,7 +25,7 @@ pub fn origin_trouble(info: &str) -> Vec<Trouble> {
         }
         let Some(origin) = field.strip_prefix("larder_origin_") else { continue };
         let number = |wanted: &str| {
-            let field = value.split(',').filter_map(|it| it.split_once('=')).find(|(name, _)| *name == wanted);
+            let field = larder_base::info::parts(value).find(|(name, _)| *name == wanted);
             field.and_then(|(_, count)| count.parse::<u64>().ok()).unwrap_or(0)
         };
         let is_set = |wanted: &str| number(wanted) > 0;

@@ -5,13 +5,24 @@ use crate::evidence::Evidence;
 use crate::feature::{finding_json, misses_json};
 use crate::findings::{self, Finding};
 use crate::proposal::quoted;
-use larder_cli::cluster::{AdminConnection, AdminError, print};
-use larder_cli::connect;
-use larder_config::{Config, TopCommand};
+use larder_base::output::print;
+use larder_config::subcommand::{self, SettingsUse, Subcommand};
+use larder_config::{Config, ConnectOptions, connect_flags};
+use larder_remote::{Endpoint, NodeError};
 use larder_store::MissCause;
 use larder_wire::resp::Reply;
 use serde_json::{Value, json};
 use std::time::Duration;
+
+pub const ADVISE: Subcommand = Subcommand {
+    flags: || {
+        let about = "Show what hurts the database behind a node or cluster, and rules that would help";
+        connect_flags::add(subcommand::command("advise", about), "A node, or any node of a cluster")
+            .arg(subcommand::json())
+    },
+    settings: SettingsUse::Read,
+    run: |matches, config| Ok(run(&ConnectOptions::of(matches), config, matches.get_flag("json"))?),
+};
 
 /// How long to wait for a node. Its first survey may take a while.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -19,22 +30,18 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Longer prefixes do not move the other columns.
 const PREFIX_WIDTH_MAX: usize = 24;
 
-/// Runs `larder advise`.
-///
-/// # Errors
-///
-/// [`AdminError`], which says what to do.
-pub fn run(job: &TopCommand, config: &Config) -> Result<(), AdminError> {
-    let at = connect::address(job.at.as_deref(), &job.connect, config);
-    let primaries = AdminConnection::open(&at, &job.connect, config)?.primary_addresses()?;
+fn run(options: &ConnectOptions, config: &Config, is_json: bool) -> Result<(), NodeError> {
+    let endpoint = Endpoint::of_flags(options, config)?;
+    let primaries = endpoint.connect()?.primary_addresses()?;
     let mut evidence = Evidence::default();
-    for address in if primaries.is_empty() { vec![at] } else { primaries } {
-        let mut node = AdminConnection::open(&address, &job.connect, config)?;
+    for address in if primaries.is_empty() { vec![endpoint.address.clone()] } else { primaries } {
+        let mut node = endpoint.connect_to(&address)?;
         node.set_timeout(TIMEOUT)?;
-        evidence.add(read_evidence(&node.reply(&["CACHE.ADVISE", "COUNTS"])?).ok_or(AdminError::UnexpectedReply)?.0);
+        let reply = node.call(&["CACHE.ADVISE", "COUNTS"])?;
+        evidence.add(read_evidence(&reply).ok_or_else(|| node.unexpected("CACHE.ADVISE"))?.0);
     }
     let findings = findings::find(&evidence);
-    print(&if job.json {
+    print(&if is_json {
         let findings: Vec<Value> = findings.iter().map(finding_json).collect();
         format!("{}\n", json!({"nodes": evidence.nodes.len(), "misses": misses_json(&evidence), "findings": findings}))
     } else {

@@ -1,10 +1,31 @@
 //! `larder origins`: checks an origins file, or prints the triggers for it.
 
-use larder_config::{Config, OriginsAction, OriginsCommand};
+use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint};
+use larder_config::Config;
+use larder_config::subcommand::{self, SettingsUse, Subcommand};
 use larder_origin::{CheckResult, TriggerError};
 use serde_json::json;
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+
+pub const ORIGINS: Subcommand =
+    Subcommand { flags, settings: SettingsUse::Read, run: |matches, config| Ok(run(matches, config)?) };
+
+fn flags() -> Command {
+    let command = |name, about| {
+        let file = Arg::new("origins-file").value_name("FILE").value_hint(ValueHint::FilePath);
+        let file =
+            file.value_parser(clap::value_parser!(PathBuf)).help("An origins file [default: the setting origins]");
+        subcommand::command(name, about).arg(file)
+    };
+    let check = command("check", "Connect to each origin and prepare each query; exits with 1 on a fault");
+    let origin = Arg::new("origin").long("origin").value_name("NAME").help("The origin, if several have listen");
+    let table = Arg::new("table").long("table").value_name("TABLE").action(ArgAction::Append);
+    let table = table.help("A table that queries read in a way that the command cannot see; may be repeated");
+    subcommand::group("origins", "Work with the origins file of read-through")
+        .subcommand(check.arg(subcommand::json()))
+        .subcommand(command("trigger", "Print the SQL with which PostgreSQL announces changes").arg(origin).arg(table))
+}
 
 /// Why `larder origins` exits with 1.
 #[derive(Debug, thiserror::Error)]
@@ -20,29 +41,21 @@ pub enum OriginsError {
     System(io::Error),
 }
 
-/// Runs either command.
-///
-/// # Errors
-///
-/// [`OriginsError`], which says what to do.
-pub fn run(job: &OriginsCommand, config: &Config) -> Result<(), OriginsError> {
-    let path = job.file.as_deref().or(config.origins.as_deref()).ok_or(OriginsError::NoFile)?;
-    match &job.action {
-        OriginsAction::Check { json } => check(path, config, *json),
-        OriginsAction::Trigger { origin, tables } => {
-            let script =
-                larder_origin::trigger_script(path, origin.as_deref(), tables).map_err(OriginsError::Trigger)?;
-            io::stdout().write_all(script.as_bytes()).map_err(OriginsError::System)
-        }
+fn run(matches: &ArgMatches, config: &Config) -> Result<(), OriginsError> {
+    let (name, matches) = subcommand::chosen(matches);
+    let path = matches.get_one::<PathBuf>("origins-file").or(config.origins.as_ref()).ok_or(OriginsError::NoFile)?;
+    if name == "check" {
+        return check(path, config, matches.get_flag("json"));
     }
+    let origin = matches.get_one::<String>("origin").map(String::as_str);
+    let tables: Vec<String> = matches.get_many::<String>("table").into_iter().flatten().cloned().collect();
+    let script = larder_origin::trigger_script(path, origin, &tables).map_err(OriginsError::Trigger)?;
+    io::stdout().write_all(script.as_bytes()).map_err(OriginsError::System)
 }
 
 fn check(path: &Path, config: &Config, is_json: bool) -> Result<(), OriginsError> {
     let databases = (config.databases as usize).max(larder_store::DATABASES_USUAL);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(OriginsError::System)?;
-    let results = runtime.block_on(larder_origin::check(path, databases));
-    // A name lookup that hangs must not delay the result.
-    runtime.shutdown_background();
+    let results = larder_origin::check(path, databases).map_err(OriginsError::System)?;
     let faults = results.iter().filter(|result| result.problem.is_some()).count();
     let text = if is_json { as_json(path, &results, faults) } else { as_table(path, &results) };
     // The reader may close the pipe early, as `head` does.

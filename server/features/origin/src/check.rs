@@ -23,7 +23,21 @@ pub struct CheckResult {
 
 /// Checks a file for a node with this number of databases. No query of a rule runs, no HTTP request is sent, and no
 /// database is changed. The rules of an origin that cannot be reached have no results.
-pub async fn check(path: &Path, databases: usize) -> Vec<CheckResult> {
+///
+/// It blocks, since an `async fn` would be compiled once more in the caller's crate, with all that it awaits.
+///
+/// # Errors
+///
+/// If the system refuses a runtime.
+pub fn check(path: &Path, databases: usize) -> std::io::Result<Vec<CheckResult>> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let results = runtime.block_on(check_file(path, databases));
+    // A name lookup that hangs must not delay the result.
+    runtime.shutdown_background();
+    Ok(results)
+}
+
+async fn check_file(path: &Path, databases: usize) -> Vec<CheckResult> {
     let file = match config::read(path).and_then(|file| file.check_databases(databases).map(|()| file)) {
         Ok(file) => file,
         Err(error) => {

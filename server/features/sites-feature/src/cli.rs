@@ -2,11 +2,26 @@
 
 use crate::report::{SiteFigures, SiteLinkReport, SiteReport};
 use larder_base::memory;
-use larder_cli::cluster::{AdminConnection, AdminError, print};
-use larder_cli::connect::{self, ConnectError};
-use larder_config::{Config, SitesCommand};
+use larder_base::output::print;
+use larder_config::subcommand::{self, SettingsUse, Subcommand};
+use larder_config::{Config, ConnectOptions, connect_flags};
+use larder_remote::{ConnectError, Endpoint, NodeConnection, NodeError};
 use serde_json::{Value, json};
 use std::{panic, thread};
+
+pub const SITES: Subcommand = Subcommand {
+    flags: || {
+        let about = "Show the state, lag and queue of each link; exits with 1 if one does not work";
+        let status = connect_flags::add(subcommand::command("status", about), "Any node of the site");
+        subcommand::group("sites", "Inspect the links of a site to the other sites")
+            .subcommand(status.arg(subcommand::json()))
+    },
+    settings: SettingsUse::Read,
+    run: |matches, config| {
+        let (_, status) = subcommand::chosen(matches);
+        Ok(run(&ConnectOptions::of(status), config, status.get_flag("json"))?)
+    },
+};
 
 /// The number of nodes that are asked at a time.
 const QUERIES_MAX: usize = 64;
@@ -20,7 +35,7 @@ const TEXT_COLUMNS: usize = 4;
 #[derive(Debug, thiserror::Error)]
 pub enum SitesError {
     #[error(transparent)]
-    Connection(#[from] AdminError),
+    Connection(#[from] NodeError),
     /// The node at this address lacks the setting `site`.
     #[error("the node at {0} belongs to no site. Start it with --site NAME and --site-peer \"NAME HOST:PORT\"")]
     NoSite(String),
@@ -34,7 +49,7 @@ pub enum SitesError {
 /// The answer of one node. It has no report if it belongs to no site.
 struct NodeLinks {
     address: String,
-    answer: Result<Option<SiteReport>, AdminError>,
+    answer: Result<Option<SiteReport>, NodeError>,
 }
 
 impl NodeLinks {
@@ -60,7 +75,7 @@ impl NodeLinks {
             Ok(Some(_)) => None,
             Ok(None) => Some("the node belongs to no site; give all nodes the same site and site-peer".to_owned()),
             // The usual advice, to choose another node, does not help here.
-            Err(AdminError::Connect(ConnectError::Unreachable { error, .. })) => {
+            Err(NodeError::Connect(ConnectError::Unreachable { error, .. })) => {
                 Some(format!("the node does not answer: {error}"))
             }
             Err(error) => Some(format!("the node cannot be asked: {error}")),
@@ -73,42 +88,43 @@ impl NodeLinks {
 /// # Errors
 ///
 /// [`SitesError`], also after printing a status in which not all links work, or a node is catching up.
-pub fn run(job: &SitesCommand, config: &Config) -> Result<(), SitesError> {
-    let at = connect::address(job.at.as_deref(), &job.connect, config);
-    let mut node = AdminConnection::open(&at, &job.connect, config)?;
+fn run(options: &ConnectOptions, config: &Config, is_json: bool) -> Result<(), SitesError> {
+    let endpoint = &Endpoint::of_flags(options, config)?;
+    let at = endpoint.address.clone();
+    let mut node = endpoint.connect()?;
     let own = read_report(&mut node)?;
     let primaries = node.primary_addresses()?;
     let nodes = if primaries.is_empty() {
         vec![NodeLinks { address: at.clone(), answer: Ok(own) }]
     } else {
-        primaries.chunks(QUERIES_MAX).flat_map(|batch| ask_all(batch, job, config)).collect()
+        primaries.chunks(QUERIES_MAX).flat_map(|batch| ask_all(batch, endpoint)).collect()
     };
     if nodes.iter().all(|node| matches!(node.answer, Ok(None))) {
         return Err(SitesError::NoSite(at));
     }
-    print(&if job.json { format!("{}\n", status_json(&nodes)) } else { status_text(&nodes) });
+    print(&if is_json { format!("{}\n", status_json(&nodes)) } else { status_text(&nodes) });
     if !nodes.iter().all(NodeLinks::has_working_links) {
         return Err(SitesError::Degraded);
     }
     if nodes.iter().any(NodeLinks::is_catching_up) { Err(SitesError::CatchingUp) } else { Ok(()) }
 }
 
-fn read_report(node: &mut AdminConnection) -> Result<Option<SiteReport>, AdminError> {
-    let reply = node.reply(&["INFO", "sites"])?;
-    let info = reply.as_bytes().ok_or(AdminError::UnexpectedReply)?;
+fn read_report(node: &mut NodeConnection) -> Result<Option<SiteReport>, NodeError> {
+    let reply = node.call(&["INFO", "sites"])?;
+    let info = reply.as_bytes().ok_or_else(|| node.unexpected("INFO"))?;
     Ok(SiteReport::parse(&String::from_utf8_lossy(info)))
 }
 
 /// Asks the nodes at the same time, so that their timeouts do not add up.
-fn ask_all(addresses: &[String], job: &SitesCommand, config: &Config) -> Vec<NodeLinks> {
+fn ask_all(addresses: &[String], endpoint: &Endpoint) -> Vec<NodeLinks> {
     thread::scope(|scope| {
-        let queries: Vec<_> = addresses.iter().map(|address| scope.spawn(move || ask(address, job, config))).collect();
+        let queries: Vec<_> = addresses.iter().map(|address| scope.spawn(move || ask(address, endpoint))).collect();
         queries.into_iter().map(|query| query.join().unwrap_or_else(|cause| panic::resume_unwind(cause))).collect()
     })
 }
 
-fn ask(address: &str, job: &SitesCommand, config: &Config) -> NodeLinks {
-    let answer = AdminConnection::open(address, &job.connect, config).and_then(|mut node| read_report(&mut node));
+fn ask(address: &str, endpoint: &Endpoint) -> NodeLinks {
+    let answer = endpoint.connect_to(address).and_then(|mut node| read_report(&mut node));
     NodeLinks { address: address.to_owned(), answer }
 }
 
@@ -212,7 +228,10 @@ mod tests {
     }
 
     fn failed(address: &str) -> NodeLinks {
-        NodeLinks { address: address.to_owned(), answer: Err(AdminError::UnexpectedReply) }
+        NodeLinks {
+            address: address.to_owned(),
+            answer: Err(NodeError::UnexpectedReply { address: address.to_owned(), request: "INFO" }),
+        }
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! A reply of `INFO sites`, parsed for `larder sites status`, the metrics and the dashboard.
 
+use larder_base::info::{self, Info};
 use larder_observe::trouble::Trouble;
 
 /// The states that a link reports.
@@ -50,11 +51,12 @@ pub struct SiteLinkReport {
 impl SiteReport {
     /// `None` if the node belongs to no site.
     pub fn parse(info: &str) -> Option<SiteReport> {
+        let info = Info::new(info);
         let fields: Vec<(&str, &str)> =
-            info.lines().filter_map(|line| line.strip_prefix("site_")?.split_once(':')).collect();
+            info.fields().filter_map(|(name, value)| Some((name.strip_prefix("site_")?, value))).collect();
         let link = |index: usize| {
             let line = text(&fields, &format!("link{index}"))?;
-            let parts: Vec<(&str, &str)> = line.split(',').filter_map(|part| part.split_once('=')).collect();
+            let parts: Vec<(&str, &str)> = info::parts(&line).collect();
             Some(SiteLinkReport {
                 peer: text(&parts, "name").unwrap_or_default(),
                 state: text(&parts, "state").unwrap_or_default(),

@@ -1,5 +1,5 @@
-//! Reads the sources and checks the rules of `ARCHITECTURE.md` that Cargo cannot: modules form no cycles, few modules name a
-//! third-party crate, only the outer layers wait, and nothing unfinished is committed.
+//! Reads the sources and checks the rules of `ARCHITECTURE.md` that Cargo cannot: modules form no cycles, crates depend
+//! only on lower folders, only the outer layers wait, and nothing unfinished is committed.
 //!
 //! It compares words, not types: comments and literals are blanked, and the rest is searched for paths.
 
@@ -11,7 +11,7 @@ mod tidy {
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use tidy::imports;
-use tidy::source::{Source, packages, read, sources, words};
+use tidy::source::{ROLES, Source, packages, read, role, sources, words};
 
 /// The crates and modules that make up a node. The children of each form no cycle.
 const LAYERS: &[&str] = &[
@@ -58,7 +58,7 @@ const ENGINE: &str = "server/core/engine/src/lib.rs";
 
 /// Layers and crates that may await. Functions of all others return without waiting.
 const AWAITING: &[&str] =
-    &["net", "node", "launch", "cli", "link", "origin", "origin-feature", "sites-feature", "traces"];
+    &["net", "node", "launch", "process", "link", "origin", "origin-feature", "sites-feature", "traces"];
 
 /// The file that reads the system's clock for the node.
 const CLOCK: &str = "server/core/engine/src/clock.rs";
@@ -151,17 +151,28 @@ fn packages_use_their_dependencies() {
 }
 
 #[test]
-fn the_core_knows_no_feature() {
+fn crates_depend_only_on_their_own_folder_and_lower_ones() {
     let mut found = Findings::default();
-    for layer in ["engine", "operations", "commands", "pipeline", "link"] {
-        let file = format!("server/core/{layer}/Cargo.toml");
+    let packages = packages();
+    let height = |package: &str| ROLES.iter().position(|folder| role(package) == Some(folder));
+    for package in packages.iter().filter(|package| role(package).is_some()) {
+        let file = format!("{package}/Cargo.toml");
         for (line, text) in dependency_lines(&read(&file), |table| table.ends_with("dependencies")) {
-            if ["-feature", "-sites", "-origin", "-capture", "-backup", "https"].iter().any(|it| text.contains(it)) {
+            let Some(name) = text.split([' ', '.']).next().and_then(|name| name.strip_prefix("larder-")) else {
+                continue;
+            };
+            let dependency = packages.iter().find(|other| other.ends_with(&format!("/{name}")));
+            let is_higher = dependency.is_some_and(|dependency| height(dependency) > height(package));
+            // The client for HTTPS is only for features and tools.
+            if is_higher || text.contains("https") && role(package) == Some("core") {
                 found.add_at(&file, line, text);
             }
         }
     }
-    found.report("A feature depends on the core, and reaches it through the traits in `engine/feature.rs`.");
+    found.report(&format!(
+        "From the bottom up, the folders are {}. A feature reaches the core through `engine/feature.rs`.",
+        ROLES.join(", ")
+    ));
 }
 
 #[test]
@@ -238,13 +249,14 @@ fn a_release_is_optimized() {
     let profiles = manifest.split("\n[").filter(|table| table.starts_with("profile.release"));
     let is_low = |line: &&str| line.contains("opt-level") && !line.contains("= 2") && !line.contains("= 3");
     let low: Vec<_> = profiles.flat_map(str::lines).filter(is_low).filter_map(|line| line.split(' ').next()).collect();
-    let allowed = ["clap_builder", "crossterm", "sqlparser", "toml", "toml_parser", "protobuf"];
+    let allowed =
+        ["clap_builder", "clap_complete", "crossterm", "larder-cli", "sqlparser", "toml", "toml_parser", "protobuf"];
     assert_eq!(low, allowed, "all that runs for a request, a load, a changed row or a backup has level 2 or 3");
 }
 
 #[test]
 fn recommended_subcommands_exist() {
-    let flags = read("server/core/config/src/cluster_flags.rs");
+    let flags = read("server/tools/cli/src/cluster/flags.rs");
     let (_, group) = flags.split_once("fn command() -> Command").expect("the subcommands of `larder cluster`");
     let known: Vec<&str> = group.split("subcommand(").filter_map(|rest| rest.trim().split('"').nth(1)).collect();
     let mut found = Findings::default();

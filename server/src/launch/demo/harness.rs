@@ -5,7 +5,7 @@
 
 use larder_base::files::FileIoError;
 use larder_base::progress::ProgressLine;
-use larder_cli::signals::Signals;
+use larder_process::signals::Signals;
 use larder_wire::connection;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

@@ -3,7 +3,7 @@
 use super::harness::{DemoError, Harness};
 use larder_base::files::FileIoError;
 use larder_cli::cluster::{items, slot_count};
-use larder_cli::parent_death::end_with_parent;
+use larder_process::parent_death::end_with_parent;
 use larder_wire::connection::Connection;
 use larder_wire::resp::Reply;
 use serde_json::Value;

@@ -1,5 +1,6 @@
 //! The connection to the new owner of slots. Commands are pipelined, and their replies are checked later.
 
+use larder_base::info::Info;
 use larder_engine::cluster::NOT_IMPORTING;
 use larder_link::Dialer;
 use larder_replication::command_encoding::{push_command, push_select};
@@ -190,9 +191,8 @@ impl TargetConnection {
     pub fn topology_epoch(&mut self, time: Duration) -> Result<u64, TargetError> {
         self.connection.set_read_timeout(Some(time)).map_err(TargetError::Broken)?;
         let info = self.connection.call(&["CLUSTER", "INFO"]).map_err(TargetError::Broken)?;
-        let info = String::from_utf8_lossy(info.as_bytes().unwrap_or_default()).into_owned();
-        let epoch = info.lines().find_map(|line| line.strip_prefix("cluster_current_epoch:"));
-        epoch.and_then(|epoch| epoch.trim().parse().ok()).ok_or(TargetError::NoEpoch)
+        let info = Info::new(String::from_utf8_lossy(info.as_bytes().unwrap_or_default()));
+        info.get("cluster_current_epoch").and_then(|epoch| epoch.parse().ok()).ok_or(TargetError::NoEpoch)
     }
 
     /// Asks for the record of the target's function stamps, which earlier versions lack, and for the dump of its libraries.

@@ -4,10 +4,11 @@
 //! snapshot, whose node owned it both before and after the snapshot began. Nodes are asked until no slot is missing.
 
 use crate::format::{Item, ItemReader, ItemWriter, rule_fields};
-use crate::nodes::{NodeConnection, RETRY_MAX, RETRY_PAUSE};
+use crate::nodes::{RETRY_MAX, RETRY_PAUSE, key_count};
 use crate::timestamp::now_ms;
-use crate::{BackupError, Location, Nodes, Progress, Summary};
+use crate::{BackupError, Location, Progress, Summary};
 use larder_persist::rdb::GuardSet;
+use larder_remote::{NodeConnection, NodeError, Nodes};
 use larder_wire::connection;
 use larder_wire::resp::Reply;
 use larder_wire::slot::{self, SLOTS};
@@ -27,12 +28,12 @@ const START_MAX: Duration = Duration::from_secs(3600);
 /// # Errors
 ///
 /// [`BackupError`]. An earlier backup at the location is then unchanged.
-pub fn backup(nodes: &mut Nodes<'_>, to: Location, progress: &mut dyn FnMut(Progress)) -> Result<Summary, BackupError> {
+pub fn backup(nodes: &mut Nodes, to: Location, progress: &mut dyn FnMut(Progress)) -> Result<Summary, BackupError> {
     let map = nodes.slot_map()?;
     map.check_complete()?;
     let rules = rules(nodes)?;
     let mut backup = Backup {
-        keys_expected: nodes.key_count(&map)?,
+        keys_expected: key_count(nodes, &map)?,
         writer: ItemWriter::new(to.create()?, now_ms()),
         libraries: BTreeMap::new(),
         guards: GuardSet::default(),
@@ -44,7 +45,7 @@ pub fn backup(nodes: &mut Nodes<'_>, to: Location, progress: &mut dyn FnMut(Prog
     while let Some(slot) = missing.iter().position(|is_missing| *is_missing) {
         let address = nodes.slot_map()?.owner(slot)?.to_owned();
         let before = nodes.slot_map_of(&address)?;
-        let snapshot = request_snapshot(nodes.new_connection(&address)?)?;
+        let snapshot = request_snapshot(nodes.endpoint.connect_to(&address)?)?;
         let after = nodes.slot_map_of(&address)?;
         let take = |(slot, is_missing)| before.is_own(slot) && after.is_own(slot) && std::mem::take(is_missing);
         let slots: Vec<bool> = missing.iter_mut().enumerate().map(take).collect();
@@ -54,18 +55,18 @@ pub fn backup(nodes: &mut Nodes<'_>, to: Location, progress: &mut dyn FnMut(Prog
         } else if advanced.elapsed() < RETRY_MAX {
             std::thread::sleep(RETRY_PAUSE);
         } else {
-            return Err(BackupError::SlotNotServed(slot));
+            return Err(NodeError::SlotNotServed(slot).into());
         }
     }
     let guards = backup.guards.count();
     Ok(Summary { bytes: backup.writer.finish()?, guards, libraries: backup.libraries.len(), ..backup.summary })
 }
 
-fn rules(nodes: &mut Nodes<'_>) -> Result<Vec<Item>, BackupError> {
-    if !nodes.is_larder {
+fn rules(nodes: &mut Nodes) -> Result<Vec<Item>, NodeError> {
+    if !nodes.is_larder() {
         return Ok(Vec::new());
     }
-    let node = nodes.at(&nodes.first.clone())?;
+    let node = nodes.first()?;
     let rule = |pair: &[Reply]| {
         let [prefix, fields] = pair else { return None };
         let words = std::iter::once(prefix.as_bytes()?).chain(rule_fields(fields.as_slice()?)?);
@@ -77,7 +78,7 @@ fn rules(nodes: &mut Nodes<'_>) -> Result<Vec<Item>, BackupError> {
 }
 
 /// Returns when the snapshot has begun. The connection then carries the file, and is closed after it.
-fn request_snapshot(mut node: NodeConnection) -> Result<NodeConnection, BackupError> {
+fn request_snapshot(mut node: NodeConnection) -> Result<NodeConnection, NodeError> {
     node.call(&["REPLCONF", "capa", "eof", "capa", "larder", "rdb-only", "1"])?;
     node.io(|connection| connection.send(&["SYNC"]))?;
     let (mut line, started) = (Vec::new(), Instant::now());
@@ -96,7 +97,7 @@ fn request_snapshot(mut node: NodeConnection) -> Result<NodeConnection, BackupEr
 }
 
 /// Waits for `len` bytes, or for the last ones.
-fn receive(node: &mut NodeConnection, len: usize) -> Result<Vec<u8>, BackupError> {
+fn receive(node: &mut NodeConnection, len: usize) -> Result<Vec<u8>, NodeError> {
     node.io(|connection| match connection.receive_raw(len)? {
         bytes if bytes.is_empty() => Err(connection::Error::Closed),
         bytes => Ok(bytes),

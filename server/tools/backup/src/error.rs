@@ -3,25 +3,14 @@
 use crate::S3Error;
 use larder_base::files::FileIoError;
 use larder_persist::rdb::file::FileError;
-use larder_wire::connection;
+use larder_remote::NodeError;
 use std::path::PathBuf;
 
 /// The texts say what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// The error of [`Connect`](crate::Connect).
-    #[error("{0}")]
-    Connect(Box<dyn std::error::Error>),
-    #[error("{address}: {error}; its log may say why")]
-    Connection { address: String, error: connection::Error },
-    /// An error reply.
-    #[error("{address} {}", refusal(.request, .reply))]
-    Refused { address: String, request: String, reply: String },
-    #[error("{address} sent an unexpected reply to {request}")]
-    UnexpectedReply { address: String, request: &'static str },
-    /// No primary that is up has this slot.
-    #[error("no node serves slot {0}; see larder cluster status")]
-    SlotNotServed(usize),
+    #[error("{}", node_error_text(.0))]
+    Node(#[from] NodeError),
     /// A URL that is not one of S3.
     #[error("{0}:// is not supported; use a file or s3://BUCKET/KEY")]
     UnknownScheme(String),
@@ -59,9 +48,15 @@ pub enum BackupError {
     Incomplete(Box<BackupError>),
 }
 
-fn refusal(request: &str, reply: &str) -> String {
-    if reply.starts_with("NOAUTH") {
-        return "needs a login: use --pass, and --user for a user other than default".to_owned();
+/// Names the node, since a backup talks to many.
+fn node_error_text(error: &NodeError) -> String {
+    match error {
+        NodeError::Connection { address, error } => format!("{address}: {error}; its log may say why"),
+        NodeError::Refused { address, reply, .. } if reply.starts_with("NOAUTH") => {
+            format!("{address} needs a login: use --pass, and --user for a user other than default")
+        }
+        NodeError::Refused { address, request, reply } => format!("{address} refuses {request}: {reply}"),
+        NodeError::UnexpectedReply { address, request } => format!("{address} sent an unexpected reply to {request}"),
+        NodeError::Connect(_) | NodeError::SlotNotServed(_) => error.to_string(),
     }
-    format!("refuses {request}: {reply}")
 }

@@ -5,23 +5,23 @@
 
 mod backup;
 mod error;
+mod flags;
 mod format;
 mod location;
 mod nodes;
 mod restore;
 mod s3;
+mod terminal;
 mod timestamp;
 
-pub use backup::backup;
-pub use error::BackupError;
-pub use location::Location;
-pub use nodes::{Connect, Nodes, SlotOwners};
-pub use restore::restore;
-pub use s3::S3Error;
+use error::BackupError;
+pub use flags::{BACKUP, RESTORE};
+use location::Location;
+use s3::S3Error;
 
 /// What a backup or a restore has copied.
 #[derive(Debug, Default)]
-pub struct Summary {
+struct Summary {
     /// Without the filters of guards.
     pub keys: u64,
     pub guards: u64,
@@ -43,7 +43,7 @@ pub struct Summary {
 
 /// The progress of a backup or restore. `done` is at most `all`.
 #[derive(Clone, Copy, Debug)]
-pub enum Progress {
+enum Progress {
     /// In keys.
     Saving { done: u64, all: u64 },
     /// In bytes of the file.

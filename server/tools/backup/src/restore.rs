@@ -2,12 +2,13 @@
 
 use crate::format::{self, Item, ItemReader};
 use crate::location::BackupSource;
-use crate::nodes::{NodeConnection, RETRY_MAX, RETRY_PAUSE, SlotOwners};
+use crate::nodes::{RETRY_MAX, RETRY_PAUSE, evicted_keys, has_site, key_count};
 use crate::timestamp::now_ms;
-use crate::{BackupError, Location, Nodes, Progress, Summary};
+use crate::{BackupError, Location, Progress, Summary};
 use larder_persist::rdb::file::RdbEntry;
 use larder_persist::rdb::file_write::EntryMetadata;
 use larder_persist::rdb::{self, GuardSet, INCOMPLETE_FILTER, RdbValue};
+use larder_remote::{NodeConnection, NodeError, Nodes, SlotOwners};
 use larder_wire::connection::Connection;
 use larder_wire::resp::{Reply, encode_request};
 use larder_wire::slot;
@@ -32,7 +33,7 @@ const TEMPORARY_ERRORS: [&str; 6] = ["MOVED ", "CLUSTERDOWN ", "TRYAGAIN ", "LOA
 ///
 /// [`BackupError::Incomplete`] if the nodes may have a part of the data. After all others they are unchanged.
 pub fn restore(
-    nodes: &mut Nodes<'_>,
+    nodes: &mut Nodes,
     from: Location,
     force: bool,
     as_new: bool,
@@ -40,7 +41,7 @@ pub fn restore(
 ) -> Result<Summary, BackupError> {
     let map = nodes.slot_map()?;
     map.check_complete()?;
-    if let (keys @ 1.., false) = (nodes.key_count(&map)?, force) {
+    if let (keys @ 1.., false) = (key_count(nodes, &map)?, force) {
         return Err(BackupError::NotEmpty(keys));
     }
     let mut source = from.open()?;
@@ -59,7 +60,7 @@ pub fn restore(
     check_database(nodes, &map, highest_database)?;
     let versions = if as_new {
         VersionUse::Dropped
-    } else if !nodes.has_site {
+    } else if !has_site(nodes) {
         VersionUse::Sent
     } else if may_check_keys(nodes)? {
         VersionUse::Checked
@@ -84,18 +85,18 @@ enum VersionUse {
 }
 
 /// Whether the user may run `EXISTS`.
-fn may_check_keys(nodes: &mut Nodes<'_>) -> Result<bool, BackupError> {
-    match nodes.at(&nodes.first.clone())?.call(&["EXISTS", ""]) {
-        Err(BackupError::Refused { reply, .. }) => Ok(!reply.starts_with("NOPERM")),
+fn may_check_keys(nodes: &mut Nodes) -> Result<bool, NodeError> {
+    match nodes.first()?.call(&["EXISTS", ""]) {
+        Err(NodeError::Refused { reply, .. }) => Ok(!reply.starts_with("NOPERM")),
         answer => answer.map(|_| true),
     }
 }
 
 /// Fails unless all primaries have a database.
-fn check_database(nodes: &mut Nodes<'_>, map: &SlotOwners, number: u64) -> Result<(), BackupError> {
+fn check_database(nodes: &mut Nodes, map: &SlotOwners, number: u64) -> Result<(), BackupError> {
     for address in &map.primaries {
         match nodes.at(address)?.call(&["SELECT", &number.to_string()]) {
-            Err(BackupError::Refused { address, reply, .. }) if reply.contains("out of range") => {
+            Err(NodeError::Refused { address, reply, .. }) if reply.contains("out of range") => {
                 return Err(BackupError::NoDatabase { address, number });
             }
             selected => _ = selected?,
@@ -254,7 +255,7 @@ impl KeyRequests {
     }
 
     /// Reads the replies. Returns the last one, or `None` if the requests have to be repeated.
-    fn read_replies(&self, node: &mut NodeConnection, may_retry: bool) -> Result<Option<Reply>, BackupError> {
+    fn read_replies(&self, node: &mut NodeConnection, may_retry: bool) -> Result<Option<Reply>, NodeError> {
         let mut has_failed = false;
         let mut last = None;
         for command in &self.commands {
@@ -274,8 +275,8 @@ impl KeyRequests {
     }
 }
 
-struct Restore<'a, 'b> {
-    nodes: &'a mut Nodes<'b>,
+struct Restore<'a> {
+    nodes: &'a mut Nodes,
     map: SlotOwners,
     versions: VersionUse,
     batch: Vec<KeyRequests>,
@@ -284,10 +285,10 @@ struct Restore<'a, 'b> {
     summary: Summary,
 }
 
-impl Restore<'_, '_> {
+impl Restore<'_> {
     fn run(mut self, source: &mut dyn BackupSource, progress: &mut dyn FnMut(u64)) -> Result<Summary, BackupError> {
         let first_map = self.nodes.slot_map()?;
-        let evicted_before = self.nodes.evicted_keys(&first_map)?;
+        let evicted_before = evicted_keys(self.nodes, &first_map)?;
         let mut rules = Vec::new();
         each_item(source, &mut |item, _| {
             match item {
@@ -308,7 +309,7 @@ impl Restore<'_, '_> {
             let warning = "the guards lack the rows that were created after the backup, and let all keys pass until CACHE.GUARD LOAD";
             self.summary.warnings.push(warning.to_owned());
         }
-        let evicted = self.nodes.evicted_keys(&first_map)?.saturating_sub(evicted_before);
+        let evicted = evicted_keys(self.nodes, &first_map)?.saturating_sub(evicted_before);
         // Rules come last, since their limits would slow the restore down.
         rules.iter().try_for_each(|rule| self.set_rule(rule))?;
         if evicted > 0 { Err(BackupError::Evicted(evicted)) } else { Ok(self.summary) }
@@ -377,7 +378,7 @@ impl Restore<'_, '_> {
         let Some((prefix, fields)) = rule.split_first() else { return Ok(()) };
         let mut fields: Vec<&[u8]> = fields.iter().map(Vec::as_slice).collect();
         if let Some(at) = fields.chunks_exact(2).position(|field| field[0] == b"sites")
-            && !self.nodes.has_site
+            && !has_site(self.nodes)
         {
             fields[2 * at + 1] = b"local";
             fields =
@@ -387,7 +388,7 @@ impl Restore<'_, '_> {
                 .warnings
                 .push(format!("the target belongs to no site, so the keys under '{prefix}' stay local"));
         }
-        let node = self.nodes.at(&self.nodes.first.clone())?;
+        let node = self.nodes.first()?;
         match node.call(&[&b"CACHE.RULE"[..], b"GET", prefix])?.as_slice() {
             None => _ = node.call(&[&[&b"CACHE.RULE"[..], b"SET", prefix], &fields[..]].concat())?,
             Some(found) if format::rule_fields(found) == Some(fields) => {}

@@ -3,20 +3,26 @@
 
 mod balance;
 mod details;
+mod flags;
 mod recovery;
 mod status;
 
-use super::connect::{self, ConnectError};
+use clap::ArgMatches;
 use details::{TopologyDetails, find_obstacle};
 pub use details::{items, slot_count};
+use flags::ClusterAction;
+use larder_base::output::print;
 use larder_base::progress::ProgressBar;
-use larder_config::{ClusterAction, ClusterCommand, Config, ConnectOptions};
-use larder_wire::connection::{self, Connection};
-use larder_wire::resp::Reply;
+use larder_config::subcommand::{self, SettingsUse, Subcommand};
+use larder_config::{Config, ConnectOptions};
+use larder_remote::{Endpoint, NodeConnection, NodeError, NodeStatus, address_of_flags, without_code};
 use serde_json::Value;
 use status::Outage;
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
+
+pub const CLUSTER: Subcommand =
+    Subcommand { flags: flags::command, settings: SettingsUse::Read, run: |matches, config| Ok(run(matches, config)?) };
 
 /// How often to query the cluster while waiting for a change.
 const CHECK_EVERY: Duration = Duration::from_millis(200);
@@ -30,56 +36,23 @@ const STALLED_AFTER: Duration = Duration::from_secs(20);
 /// The most attempts to read the nodes and the topology without a change between the two.
 const READS_MAX: usize = 4;
 
-/// A node, from a line of `CLUSTER NODES`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct NodeStatus {
-    id: String,
-    address: String,
-    is_primary: bool,
-    is_up: bool,
-    /// The id of its primary, if it is a replica.
-    follows: Option<String>,
-    /// Ranges of slots, both ends included.
-    slots: Vec<(u16, u16)>,
-    /// The number of slots that are moving away.
-    leaving: usize,
-}
-
-impl NodeStatus {
-    fn slot_count(&self) -> u64 {
-        self.slots.iter().map(|(first, last)| u64::from(last - first) + 1).sum()
-    }
-
-    fn role(&self) -> &'static str {
-        match (self.is_primary, self.slots.is_empty()) {
-            (false, _) => "replica",
-            (true, false) => "primary",
-            (true, true) => "no slots",
-        }
-    }
+/// What all subcommands of `larder cluster` have in common.
+struct ClusterCommand {
+    endpoint: Endpoint,
+    /// Whether to print JSON.
+    json: bool,
 }
 
 /// Why a subcommand of `larder cluster` failed.
 #[derive(Debug, thiserror::Error)]
-pub enum AdminError {
+enum AdminError {
     #[error("{0}")]
-    Connect(ConnectError),
-    #[error("{0}")]
-    Connection(connection::Error),
-    /// The error reply to a command.
-    #[error("{}", without_code(.0))]
-    Refused(String),
-    /// The error reply of a node that needs a password.
-    #[error("{0}. Set the password with --requirepass")]
-    NoPassword(String),
+    Node(#[from] NodeError),
     /// The error reply of a node without cluster support.
     #[error("{}. That node is not in a cluster; choose another with --at HOST:PORT", without_code(.0))]
     Standalone(String),
     #[error("the node sent an unexpected reply")]
     UnexpectedReply,
-    /// The reply to `CLUSTER NODES` cannot be parsed.
-    #[error("the node sent an unknown format of CLUSTER NODES")]
-    UnknownFormat,
     #[error("the cluster has no node {0}; see larder cluster status")]
     NoNode(String),
     #[error("several nodes match {name}: {}", .ids.join(", "))]
@@ -109,22 +82,15 @@ pub enum AdminError {
     Terminal(io::Error),
 }
 
-/// An error reply without the general code `ERR`.
-fn without_code(text: &str) -> &str {
-    text.strip_prefix("ERR ").unwrap_or(text)
-}
+/// A connection to any node of a cluster.
+struct AdminConnection(NodeConnection);
 
-/// A connection to one node.
-pub struct AdminConnection(Connection);
-
-/// Runs a subcommand of `larder cluster`.
-///
-/// # Errors
-///
-/// [`AdminError`], which says what to do.
-pub fn run(job: &ClusterCommand, config: &Config) -> Result<(), AdminError> {
-    let at = connect::address(job.at.as_deref(), &job.connect, config);
-    if job.action == ClusterAction::Add {
+fn run(matches: &ArgMatches, config: &Config) -> Result<(), AdminError> {
+    let (name, matches) = subcommand::chosen(matches);
+    let action = ClusterAction::of(name, matches);
+    let options = ConnectOptions::of(matches);
+    let at = address_of_flags(&options, config);
+    if action == ClusterAction::Add {
         print(&format!(
             "Start the node with the address of a member, its own folder and port, and the cluster's secret:\n\n  \
                       larder --join {at} --port 7007 --dir data/7007 --cluster-secret ...\n\nIt becomes a replica where one is missing. Others become \
@@ -133,9 +99,10 @@ pub fn run(job: &ClusterCommand, config: &Config) -> Result<(), AdminError> {
         ));
         return Ok(());
     }
-    let mut cluster = AdminConnection::open(&at, &job.connect, config)?;
-    match &job.action {
-        ClusterAction::Status => status::show(&mut cluster, job, config)?,
+    let job = &ClusterCommand { endpoint: Endpoint::of_flags(&options, config)?, json: matches.get_flag("json") };
+    let mut cluster = AdminConnection::open(&at, job)?;
+    match &action {
+        ClusterAction::Status => status::show(&mut cluster, job)?,
         ClusterAction::Slots => {
             // Not every user may read the topology.
             let nodes = cluster.nodes_and_topology().map(|(nodes, _)| nodes).or_else(|_| cluster.nodes())?;
@@ -146,15 +113,15 @@ pub fn run(job: &ClusterCommand, config: &Config) -> Result<(), AdminError> {
             cluster.change("stay", node, false)?;
             print("The node is no longer being drained.\n");
         }
-        ClusterAction::Drain { node, .. } => cluster.drain(node, job, config)?,
+        ClusterAction::Drain { node, .. } => cluster.drain(node, job)?,
         ClusterAction::Remove { node, force } => {
             cluster.remove(node, *force)?;
             print(
                 "The node is removed from the cluster. Stop it. If it starts again with its folder, it rejoins without keys.\n",
             );
         }
-        ClusterAction::Recover { yes } => recovery::run(&at, job, config, *yes)?,
-        ClusterAction::Rebalance => cluster.rebalance(job, config)?,
+        ClusterAction::Recover { yes } => recovery::run(&at, job, *yes)?,
+        ClusterAction::Rebalance => cluster.rebalance(job)?,
         ClusterAction::Failover { node, force } => cluster.fail_over(node, *force)?,
         ClusterAction::Replicas { count } => {
             cluster.call(&["CLUSTER", "CHANGE", "replicas", &count.to_string()])?;
@@ -165,63 +132,21 @@ pub fn run(job: &ClusterCommand, config: &Config) -> Result<(), AdminError> {
 }
 
 /// What a primary says if another one has just had no room for its slots.
-fn move_refusal(nodes: &[NodeStatus], job: &ClusterCommand, config: &Config) -> Option<String> {
+fn move_refusal(nodes: &[NodeStatus], job: &ClusterCommand) -> Option<String> {
     nodes.iter().filter(|node| node.is_up && !node.slots.is_empty()).find_map(|node| {
-        let info = AdminConnection::open(&node.address, &job.connect, config).ok()?.text(&["CLUSTER", "INFO"]).ok()?;
-        info_field(&info, "cluster_move_refused").map(str::to_owned)
+        let info = job.endpoint.connect_to(&node.address).ok()?.info(&["CLUSTER", "INFO"]).ok()?;
+        info.get("cluster_move_refused").map(str::to_owned)
     })
 }
 
-/// Prints text. The reader may close the pipe early, as `head` does.
-pub fn print(text: &str) {
-    let _ = io::stdout().write_all(text.as_bytes());
-}
-
 impl AdminConnection {
-    /// Connects and logs in.
-    ///
-    /// # Errors
-    ///
-    /// If no node answers, or if it refuses the password.
-    pub fn open(at: &str, options: &ConnectOptions, config: &Config) -> Result<AdminConnection, AdminError> {
-        connect::open(at, options, config).map(AdminConnection).map_err(AdminError::Connect)
-    }
-
-    /// Sets how long to wait for replies.
-    ///
-    /// # Errors
-    ///
-    /// If the socket refuses it.
-    pub fn set_timeout(&mut self, timeout: Duration) -> Result<(), AdminError> {
-        self.0.set_read_timeout(Some(timeout)).map_err(AdminError::Connection)
-    }
-
-    /// Sends a command.
-    ///
-    /// # Errors
-    ///
-    /// If the connection fails, or the reply is an error.
-    pub fn reply(&mut self, words: &[&str]) -> Result<Reply, AdminError> {
-        match self.0.call(words).map_err(AdminError::Connection)? {
-            Reply::Error(text) => {
-                let text = String::from_utf8_lossy(&text).into_owned();
-                Err(match text.split(' ').next() {
-                    Some("NOAUTH") => AdminError::NoPassword(text),
-                    _ => AdminError::Refused(text),
-                })
-            }
-            reply => Ok(reply),
-        }
+    fn open(at: &str, job: &ClusterCommand) -> Result<AdminConnection, AdminError> {
+        Ok(AdminConnection(job.endpoint.connect_to(at)?))
     }
 
     /// Sends a command, and returns the reply as text.
     fn call(&mut self, words: &[&str]) -> Result<String, AdminError> {
-        let reply = self.reply(words).map_err(|error| match error {
-            AdminError::Refused(text) if text.starts_with("ERR ") && self.is_standalone() => {
-                AdminError::Standalone(text)
-            }
-            other => other,
-        })?;
+        let reply = self.0.call(words).map_err(|error| self.explain(error))?;
         match (reply.as_int(), reply.as_bytes()) {
             (Some(number), _) => Ok(number.to_string()),
             (None, Some(bytes)) => Ok(String::from_utf8_lossy(bytes).into_owned()),
@@ -229,20 +154,18 @@ impl AdminConnection {
         }
     }
 
-    /// Sends a command whose reply is a report, such as `INFO`. A reply of another type counts as empty.
-    pub(crate) fn text(&mut self, words: &[&str]) -> Result<String, AdminError> {
-        Ok(String::from_utf8_lossy(self.reply(words)?.as_bytes().unwrap_or_default()).into_owned())
-    }
-
-    /// Whether the node runs without cluster support.
-    fn is_standalone(&mut self) -> bool {
-        self.text(&["INFO", "cluster"]).is_ok_and(|info| info_field(&info, "cluster_enabled") == Some("0"))
+    /// Finds out whether a command was refused because the node is in no cluster.
+    fn explain(&mut self, error: NodeError) -> AdminError {
+        match error {
+            NodeError::Refused { reply, .. } if reply.starts_with("ERR ") && self.0.is_standalone() => {
+                AdminError::Standalone(reply)
+            }
+            other => other.into(),
+        }
     }
 
     fn nodes(&mut self) -> Result<Vec<NodeStatus>, AdminError> {
-        let text = self.call(&["CLUSTER", "NODES"])?;
-        let nodes: Option<Vec<NodeStatus>> = text.lines().map(parse_node).collect();
-        nodes.ok_or(AdminError::UnknownFormat)
+        self.0.cluster_nodes().map_err(|error| self.explain(error))
     }
 
     /// The nodes with the moves of all primaries, and the topology, which has those. `CLUSTER NODES` has only the moves
@@ -265,17 +188,6 @@ impl AdminConnection {
                 return Ok((nodes, topology));
             }
         }
-    }
-
-    /// The sorted addresses of the primaries that have slots. There are none outside a cluster.
-    pub fn primary_addresses(&mut self) -> Result<Vec<String>, AdminError> {
-        if self.is_standalone() {
-            return Ok(Vec::new());
-        }
-        let primaries = self.nodes()?.into_iter().filter(|node| !node.slots.is_empty());
-        let mut addresses: Vec<String> = primaries.map(|node| node.address).collect();
-        addresses.sort_unstable();
-        Ok(addresses)
     }
 
     /// Finds the node with this name: an id prefix, an address or a port.
@@ -307,7 +219,7 @@ impl AdminConnection {
         let node = self.named(name)?;
         // The leader decides. What this node knows may be out of date, so it only explains a refusal.
         self.change("forget", &node.id, force).map(drop).map_err(|error| match error {
-            AdminError::Refused(_) if !force && (node.slot_count() > 0 || !node.is_primary) => {
+            AdminError::Node(NodeError::Refused { .. }) if !force && (node.slot_count() > 0 || !node.is_primary) => {
                 AdminError::HoldsData { slots: node.slot_count(), address: node.address }
             }
             other => other,
@@ -324,7 +236,7 @@ impl AdminConnection {
         Ok(TopologyDetails::of(&self.topology()?))
     }
 
-    fn drain(&mut self, node: &str, job: &ClusterCommand, config: &Config) -> Result<(), AdminError> {
+    fn drain(&mut self, node: &str, job: &ClusterCommand) -> Result<(), AdminError> {
         let id = self.named(node)?.id;
         // An earlier call may have been interrupted.
         if !self.details()?.leaving.contains(&id) {
@@ -340,7 +252,7 @@ impl AdminConnection {
                 break;
             }
             if self.details().is_ok_and(|details| !details.leaving.contains(&id)) {
-                let why = move_refusal(&nodes, job, config).map_or(String::new(), |why| format!(", since {why}"));
+                let why = move_refusal(&nodes, job).map_or(String::new(), |why| format!(", since {why}"));
                 return Err(AdminError::CannotDrain(format!("the drain of {} was cancelled{why}", node.address)));
             }
             most = most.max(left);
@@ -369,7 +281,7 @@ impl AdminConnection {
         Ok(())
     }
 
-    fn rebalance(&mut self, job: &ClusterCommand, config: &Config) -> Result<(), AdminError> {
+    fn rebalance(&mut self, job: &ClusterCommand) -> Result<(), AdminError> {
         if self.details()?.has_manual {
             self.call(&["CLUSTER", "CHANGE", "rebalance"])?;
         }
@@ -386,7 +298,7 @@ impl AdminConnection {
                 since = Instant::now();
             } else if since.elapsed() > EXPLAIN_AFTER {
                 let nodes = self.nodes()?;
-                if let Some(refusal) = move_refusal(&nodes, job, config) {
+                if let Some(refusal) = move_refusal(&nodes, job) {
                     return Err(AdminError::CannotRebalance(refusal));
                 }
                 let reason = balance::find_obstacle(&nodes, &self.details()?);
@@ -417,27 +329,6 @@ impl AdminConnection {
         }
         Err(AdminError::NotPrimaryYet)
     }
-}
-
-/// Parses a line of `CLUSTER NODES`.
-fn parse_node(line: &str) -> Option<NodeStatus> {
-    let words: Vec<&str> = line.split(' ').collect();
-    let (id, address, flags, primary) = (words.first()?, words.get(1)?, words.get(2)?, words.get(3)?);
-    let has = |flag: &str| flags.split(',').any(|word| word == flag);
-    let (moving, held): (Vec<&str>, Vec<&str>) = words.iter().skip(8).partition(|word| word.starts_with('['));
-    let run = |word: &&str| {
-        let (first, last) = word.split_once('-').unwrap_or((word, word));
-        Some((first.parse().ok()?, last.parse().ok()?))
-    };
-    Some(NodeStatus {
-        id: (*id).to_owned(),
-        address: address.split('@').next()?.to_owned(),
-        is_primary: has("master"),
-        is_up: !has("fail") && !has("fail?"),
-        follows: Some((*primary).to_owned()).filter(|primary| primary != "-"),
-        slots: held.iter().map(run).collect::<Option<_>>()?,
-        leaving: moving.iter().filter(|word| word.contains("->-")).count(),
-    })
 }
 
 /// A table of the primaries, each followed by its replicas.
@@ -485,14 +376,11 @@ fn slots(nodes: &[NodeStatus]) -> String {
     text
 }
 
-/// The value of a field in the reply of `INFO` or `CLUSTER INFO`.
-pub(crate) fn info_field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
-    info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use larder_wire::connection::Connection;
+    use std::io::Write;
 
     const NODES: &str = "\
 aaaaaaaaaaaaaaaa 127.0.0.1:7002@17002 master - 0 5 3 connected 8192-16383
@@ -501,7 +389,7 @@ cccccccccccccccc cache-3:7003@17003,cache-3 slave,fail bbbbbbbbbbbbbbbb 0 5 2 di
 dddddddddddddddd 127.0.0.1:7004@17004 master - 0 5 0 connected";
 
     fn nodes() -> Vec<NodeStatus> {
-        NODES.lines().map(|line| parse_node(line).expect(line)).collect()
+        NODES.lines().map(|line| NodeStatus::parse(line).expect(line)).collect()
     }
 
     #[test]
@@ -538,7 +426,8 @@ dddddddd  127.0.0.1:7004  no slots        -       -  up
         });
         let replies: String = texts.map(|text| format!("${}\r\n{text}\r\n", text.len())).collect();
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let mut cluster = AdminConnection(Connection::open(listener.local_addr().unwrap()).unwrap());
+        let mut cluster =
+            AdminConnection(NodeConnection::new("", Connection::open(listener.local_addr().unwrap()).unwrap()));
         let (mut node, _) = listener.accept().unwrap();
         node.write_all(replies.as_bytes()).unwrap();
         node.shutdown(std::net::Shutdown::Write).unwrap();
@@ -551,12 +440,5 @@ dddddddd  127.0.0.1:7004  no slots        -       -  up
         assert_eq!(shown_after(&[(8960, 8960)]), (8960, 768));
         assert_eq!(shown_after(&[(8960, 8192), (8192, 8192)]), (8192, 0));
         assert_eq!(shown_after(&[(9000, 8960); READS_MAX]), (9000, 768), "a cluster that never rests is shown too");
-    }
-
-    #[test]
-    fn invalid_lines_are_rejected() {
-        for wrong in ["", "a", "a b c", "a b:1@2 master - 0 0 0 connected x-y"] {
-            assert_eq!(parse_node(wrong), None, "{wrong}");
-        }
     }
 }

@@ -1,10 +1,20 @@
 //! `larder health`: whether a node has its data and serves clients, for health checks of containers and service managers.
 
-use super::cluster::{AdminConnection, AdminError, info_field};
-use super::connect;
-use larder_config::{Config, HealthCommand};
+use larder_base::info::Info;
+use larder_config::subcommand::{self, SettingsUse, Subcommand};
+use larder_config::{Config, ConnectOptions, connect_flags};
+use larder_remote::{Endpoint, NodeError};
 use larder_wire::slot::SLOTS;
 use std::time::Duration;
+
+pub const HEALTH: Subcommand = Subcommand {
+    flags: || {
+        let about = "Check whether a node has its data and serves clients; exits with 1 if not";
+        connect_flags::add(subcommand::command("health", about), "The node")
+    },
+    settings: SettingsUse::Read,
+    run: |matches, config| Ok(run(&ConnectOptions::of(matches), config)?),
+};
 
 /// How long to wait for each reply.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -13,7 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug, thiserror::Error)]
 pub enum HealthError {
     #[error("{0}")]
-    Connection(#[from] AdminError),
+    Connection(#[from] NodeError),
     /// The node is configured for a cluster, but has not joined one yet.
     #[error("the node has not joined a cluster yet; its log says what it waits for")]
     NotInCluster,
@@ -40,13 +50,12 @@ pub enum HealthError {
 /// # Errors
 ///
 /// [`HealthError`], if the node cannot be reached, is loading, or waits for its cluster, its primary or other sites.
-pub fn run(job: &HealthCommand, config: &Config) -> Result<(), HealthError> {
-    let at = connect::address(job.at.as_deref(), &job.connect, config);
-    let mut node = AdminConnection::open(&at, &job.connect, config)?;
+fn run(options: &ConnectOptions, config: &Config) -> Result<(), HealthError> {
+    let mut node = Endpoint::of_flags(options, config)?.connect()?;
     node.set_timeout(TIMEOUT)?;
-    node.reply(&["PING"])?;
-    if has(&node.text(&["INFO", "cluster"])?, "cluster_enabled:1") {
-        let cluster = node.text(&["CLUSTER", "INFO"])?;
+    node.call(&["PING"])?;
+    if node.info(&["INFO", "cluster"])?.is("cluster_enabled", "1") {
+        let cluster = node.info(&["CLUSTER", "INFO"])?;
         check_cluster(&cluster)?;
         if lacks_voters(&cluster) {
             eprintln!(
@@ -58,16 +67,16 @@ pub fn run(job: &HealthCommand, config: &Config) -> Result<(), HealthError> {
             return Err(HealthError::NotReplaced);
         }
     }
-    if has(&node.text(&["INFO", "sites"])?, "site_catching_up:1") {
+    if node.info(&["INFO", "sites"])?.is("site_catching_up", "1") {
         return Err(HealthError::CatchingUp);
     }
-    if is_waiting_for_data(&node.text(&["INFO", "replication"])?) { Err(HealthError::NotInSync) } else { Ok(()) }
+    if is_waiting_for_data(&node.info(&["INFO", "replication"])?) { Err(HealthError::NotInSync) } else { Ok(()) }
 }
 
 /// Checks a reply of `CLUSTER INFO` as `/health/ready` does. Earlier versions lack `cluster_my_state`.
-fn check_cluster(info: &str) -> Result<(), HealthError> {
-    let assigned: u16 = info_field(info, "cluster_slots_assigned").and_then(|slots| slots.parse().ok()).unwrap_or(0);
-    match (assigned, info_field(info, "cluster_my_state")) {
+fn check_cluster(info: &Info) -> Result<(), HealthError> {
+    let assigned: u16 = info.get("cluster_slots_assigned").and_then(|slots| slots.parse().ok()).unwrap_or(0);
+    match (assigned, info.get("cluster_my_state")) {
         (0, _) | (_, Some("not_in_cluster")) => Err(HealthError::NotInCluster),
         (_, Some("no_majority")) => Err(HealthError::NoMajority),
         _ if assigned < SLOTS => Err(HealthError::UnassignedSlots(SLOTS - assigned)),
@@ -76,14 +85,9 @@ fn check_cluster(info: &str) -> Result<(), HealthError> {
 }
 
 /// Whether `CLUSTER INFO` shows no leader, and too few reachable voters to elect one.
-fn lacks_voters(info: &str) -> bool {
-    let count = |name: &str| info_field(info, name).and_then(|value| value.parse::<u64>().ok()).unwrap_or(0);
-    let voters = count("cluster_voters");
-    has(info, "cluster_leader:none") && voters > 0 && 2 * count("cluster_voters_reachable") <= voters
-}
-
-fn has(info: &str, line: &str) -> bool {
-    info.lines().any(|found| found == line)
+fn lacks_voters(info: &Info) -> bool {
+    let voters = info.number("cluster_voters");
+    info.is("cluster_leader", "none") && voters > 0 && 2 * info.number("cluster_voters_reachable") <= voters
 }
 
 /// Whether `CLUSTER NODES` lists another node at the address of the one that replied. If a further node stopped now, the
@@ -95,13 +99,14 @@ fn has_predecessor(nodes: &str) -> bool {
 }
 
 /// Whether `INFO replication` is that of a replica that has never been in sync, or that is in a full resync.
-fn is_waiting_for_data(info: &str) -> bool {
-    has(info, "master_link_status:down") && (has(info, "master_sync_in_progress:1") || has(info, "slave_repl_offset:0"))
+fn is_waiting_for_data(info: &Info) -> bool {
+    info.is("master_link_status", "down")
+        && (info.is("master_sync_in_progress", "1") || info.is("slave_repl_offset", "0"))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{has_predecessor, is_waiting_for_data};
+    use super::{Info, has_predecessor, is_waiting_for_data};
 
     #[test]
     fn a_node_is_ready_once_its_predecessor_is_removed() {
@@ -114,12 +119,12 @@ mod tests {
     #[test]
     fn a_replica_is_ready_from_its_first_sync_on() {
         let replica = |link: &str, sync: u8, offset: u64| {
-            format!(
+            Info::new(format!(
                 "# Replication\r\nrole:slave\r\nmaster_link_status:{link}\r\nmaster_sync_in_progress:{sync}\r\n\
                  slave_repl_offset:{offset}\r\n"
-            )
+            ))
         };
-        assert!(!is_waiting_for_data("# Replication\r\nrole:master\r\nconnected_slaves:0\r\n"));
+        assert!(!is_waiting_for_data(&Info::new("# Replication\r\nrole:master\r\nconnected_slaves:0\r\n")));
         assert!(is_waiting_for_data(&replica("down", 0, 0)), "it has just started");
         assert!(is_waiting_for_data(&replica("down", 1, 0)), "it gets the data");
         assert!(!is_waiting_for_data(&replica("up", 0, 14)));

@@ -1,18 +1,31 @@
 //! `larder up`: runs all nodes of a folder as child processes, with one log. They stop together. On Linux, they
 //! also end if the parent is killed.
 
-use super::connect;
-use super::parent_death::end_with_parent;
-use super::signals::Signals;
+use clap::{Arg, ValueHint};
 use larder_base::files::FileIoError;
 use larder_config::ConfigErrors;
+use larder_config::subcommand::{self, SettingsUse, Subcommand};
 use larder_config::{Config, ConnectOptions, Invocation, NodeConfig};
+use larder_process::parent_death::end_with_parent;
+use larder_process::signals::Signals;
+use larder_remote::Endpoint;
 use std::ffi::OsString;
 use std::io::{self, BufRead, BufReader, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
+
+pub const UP: Subcommand = Subcommand {
+    flags: || {
+        let about = "Run all nodes of a directory as child processes with a common log, and stop them together";
+        let folder = Arg::new("folder").value_name("FOLDER").required(true).value_parser(clap::value_parser!(OsString));
+        let help = "A directory with a configuration file per node, such as cluster-configs/six";
+        subcommand::command("up", about).arg(folder.value_hint(ValueHint::DirPath).help(help))
+    },
+    settings: SettingsUse::Unused,
+    run: |matches, _| Ok(run(Path::new(&matches.get_one::<OsString>("folder").cloned().unwrap_or_default()))?),
+};
 
 /// How often to check the child processes.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
@@ -62,7 +75,7 @@ impl UpError {
 /// # Errors
 ///
 /// What is wrong with the folder or its files, and what to do. Or the nodes that failed.
-pub fn run(folder: &Path) -> Result<(), UpError> {
+fn run(folder: &Path) -> Result<(), UpError> {
     let signals = Signals::listen().map_err(UpError::system("cannot handle signals"))?;
     let is_stopping = signals.into_flag().map_err(UpError::system("cannot start a thread"))?;
     let with_settings = |file: PathBuf| read(&file).map(|run| (file, run));
@@ -154,11 +167,10 @@ fn pass_on(prefix: &str, stream: impl Read) {
 /// Asks all nodes to stop, waits for them, and kills those that do not.
 fn stop(nodes: &mut [ChildNode]) {
     for node in nodes.iter() {
-        let options = ConnectOptions::default();
-        let at = connect::address(None, &options, &node.config);
+        let endpoint = Endpoint::of_flags(&ConnectOptions::default(), &node.config);
         // If the terminal has already sent SIGINT to the node, it accepts no connections.
-        if let Ok(mut connection) = connect::open(&at, &options, &node.config) {
-            let _ = connection.send(&["SHUTDOWN"]);
+        if let Ok(mut node) = endpoint.and_then(|endpoint| endpoint.connect()) {
+            let _ = node.io(|connection| connection.send(&["SHUTDOWN"]));
         }
     }
     let until = Instant::now() + STOP_MAX;

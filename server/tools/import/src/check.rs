@@ -149,7 +149,7 @@ impl CheckReport {
 
     fn check_memory(&mut self, pair: &Pair<'_>) {
         let Pair { source, target, .. } = pair;
-        let saved = if target.is_larder { 0 } else { source.sum("larder_compression_saved_bytes") };
+        let saved = if target.nodes.is_larder() { 0 } else { source.sum("larder_compression_saved_bytes") };
         let needed = self.bytes.unwrap_or_else(|| source.sum("used_memory")) + saved;
         let limit = target.sum("maxmemory");
         if limit > 0 && needed > limit {

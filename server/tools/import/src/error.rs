@@ -11,6 +11,9 @@ pub enum ImportError {
     Address { side: &'static str, problem: String },
     #[error("{0}")]
     Certificates(#[from] TlsConfigError),
+    /// Those errors of a node for which an import has no advice of its own.
+    #[error("{0}")]
+    Node(larder_remote::NodeError),
     #[error("cannot start a thread: {0}")]
     Thread(std::io::Error),
     #[error("{address}: {error}")]

@@ -93,7 +93,7 @@ impl Feed {
             };
             let started = Instant::now();
             let (reply, network) = side.with_link(address, |link| {
-                link.select(*database)?;
+                crate::link::select(link, *database)?;
                 Ok((link.call(&[b"SCAN", &cursor[..], b"COUNT", SCAN_COUNT.as_bytes()])?, link.round_trip))
             })?;
             side.busy += started.elapsed().saturating_sub(network);

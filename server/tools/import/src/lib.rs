@@ -15,6 +15,7 @@ mod digest;
 mod endpoint;
 mod error;
 mod feed;
+mod flags;
 mod functions;
 mod link;
 mod memcached;
@@ -24,25 +25,32 @@ mod pause;
 mod pieces;
 mod report;
 mod side;
+mod terminal;
 mod transfer;
 mod values;
 mod watch;
 
-pub use check::{CheckReport, LargeKey};
-pub use error::ImportError;
-pub use report::{Event, KeyProblem, KeyProblems, Operator, OperatorInput, Progress, Report};
+use check::CheckReport;
+use error::ImportError;
+use report::{Event, KeyProblem, KeyProblems, Operator, OperatorInput, Progress, Report};
 
-use endpoint::Endpoint;
-use larder_config::{ImportCommand, ImportMode};
+use flags::{ImportCommand, ImportMode};
+use larder_config::subcommand::{SettingsUse, Subcommand};
 use mirror::Mirror;
 use pair::Pair;
+
+pub const IMPORT: Subcommand = Subcommand {
+    flags: flags::command,
+    settings: SettingsUse::InAddresses(&["source", "target"]),
+    run: |matches, _| Ok(terminal::run(&ImportCommand::of(matches))?),
+};
 
 /// Names what would not work, without changing either side.
 ///
 /// # Errors
 ///
 /// If a side cannot be reached or read.
-pub fn check(job: &ImportCommand, operator: &mut dyn Operator) -> Result<CheckReport, ImportError> {
+fn check(job: &ImportCommand, operator: &mut dyn Operator) -> Result<CheckReport, ImportError> {
     if memcached::is_url(&job.source) {
         return Err(ImportError::OnlyWarmUp);
     }
@@ -54,7 +62,7 @@ pub fn check(job: &ImportCommand, operator: &mut dyn Operator) -> Result<CheckRe
 /// # Errors
 ///
 /// [`ImportError`], also if any key was not copied or differs.
-pub fn run(job: &ImportCommand, operator: &mut dyn Operator, report: &mut Report) -> Result<(), ImportError> {
+fn run(job: &ImportCommand, operator: &mut dyn Operator, report: &mut Report) -> Result<(), ImportError> {
     if memcached::is_url(&job.source) {
         memcached::warm_up(job, operator, report)?;
     } else {

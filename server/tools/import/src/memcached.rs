@@ -4,12 +4,12 @@
 //! gets a limited TTL. The limits are spread, so that the keys do not expire together.
 
 use crate::endpoint::{SILENCE_MAX, with_port};
+use crate::flags::{ImportCommand, ImportMode};
 use crate::link::now_ms;
 use crate::side::{Request, Side};
 use crate::values::{self, Attributes, write_problem};
 use crate::{Event, ImportError, Operator, Progress, Report, pair};
 use base64::Engine as _;
-use larder_config::{ImportCommand, ImportMode};
 use percent_encoding::percent_decode;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;

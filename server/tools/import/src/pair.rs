@@ -1,9 +1,9 @@
 //! Both sides of an import, and the pace at which it may use the source.
 
+use crate::flags::ImportCommand;
 use crate::link::optional;
 use crate::side::Side;
 use crate::{Event, ImportError, Operator, Progress};
-use larder_config::ImportCommand;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -72,12 +72,14 @@ impl<'a> Pair<'a> {
     pub fn check_databases(&mut self) -> Result<(), ImportError> {
         let highest = self.source.databases.last().copied().unwrap_or(0);
         let addresses = self.target.map.primaries.clone();
-        addresses.iter().try_for_each(|address| self.target.with_link(address, |link| link.select(highest)))
+        addresses
+            .iter()
+            .try_for_each(|address| self.target.with_link(address, |link| crate::link::select(link, highest)))
     }
 
     /// Whether keys have tags and flags on both sides.
     pub fn has_labels(&self) -> bool {
-        self.source.is_larder && self.target.is_larder
+        self.source.nodes.is_larder() && self.target.nodes.is_larder()
     }
 
     /// What to add to a time of the source to get that of the target. An error makes it smaller.

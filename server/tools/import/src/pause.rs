@@ -3,8 +3,9 @@
 //! The pause is short and renewed by a thread, so the source serves again soon after the importer has died.
 
 use crate::ImportError;
-use crate::link::{CLIENT_NAME, Link, optional};
+use crate::link::{CLIENT_NAME, optional};
 use crate::side::Side;
+use larder_remote::NodeConnection;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -31,7 +32,7 @@ pub fn is_possible(source: &mut Side) -> Result<bool, ImportError> {
 impl Pause {
     /// Returns when all primaries have paused.
     pub fn begin(source: &Side) -> Result<Pause, ImportError> {
-        let links = source.primaries.keys().map(|address| Link::open(&source.endpoint, address));
+        let links = source.primaries.keys().map(|address| source.nodes.endpoint.connect_to(address));
         let mut nodes = PausedNodes { links: links.collect::<Result<_, _>>()?, closes_clients: false };
         let started = Instant::now();
         nodes.pause()?;
@@ -75,14 +76,17 @@ impl Drop for Pause {
 }
 
 struct PausedNodes {
-    links: Vec<Link>,
+    links: Vec<NodeConnection>,
     closes_clients: bool,
 }
 
 impl PausedNodes {
     fn pause(&mut self) -> Result<(), ImportError> {
         let time = PAUSE.as_millis().to_string();
-        self.links.iter_mut().try_for_each(|link| link.call(&["CLIENT", "PAUSE", &time, "WRITE"]).map(drop))
+        for link in &mut self.links {
+            link.call(&["CLIENT", "PAUSE", &time, "WRITE"])?;
+        }
+        Ok(())
     }
 
     fn resume(&mut self) -> Result<(), ImportError> {
@@ -93,7 +97,7 @@ impl PausedNodes {
             }
             result = result.and(link.call(&["CLIENT", "UNPAUSE"]).map(drop));
         }
-        result
+        Ok(result?)
     }
 }
 
@@ -107,7 +111,7 @@ impl Drop for PausedNodes {
 pub fn other_clients(source: &Side) -> Result<Vec<String>, ImportError> {
     let mut addresses = Vec::new();
     for address in source.primaries.keys() {
-        let list = optional(Link::open(&source.endpoint, address)?.call(&["CLIENT", "LIST", "TYPE", "normal"]))?;
+        let list = optional(source.nodes.endpoint.connect_to(address)?.call(&["CLIENT", "LIST", "TYPE", "normal"]))?;
         let list = String::from_utf8_lossy(list.as_ref().and_then(|list| list.as_bytes()).unwrap_or_default());
         let others = list.lines().filter(|line| !line.contains(&format!(" name={CLIENT_NAME} ")));
         addresses.extend(others.filter_map(|line| Some(line.split_once(" addr=")?.1.split(' ').next()?.to_owned())));

@@ -1,9 +1,9 @@
 //! The source or the target: a server or a cluster, and requests that follow their keys.
 
-use crate::endpoint::host_of;
-use crate::link::{self, Link, optional};
-use crate::{Endpoint, ImportError};
-use larder_backup::SlotOwners;
+use crate::link::{self, optional};
+use crate::{ImportError, endpoint};
+use larder_base::info::Info;
+use larder_remote::{NodeConnection, NodeError, Nodes, SlotOwners, host_of, join_address};
 use larder_wire::connection::Connection;
 use larder_wire::resp::{Reply, encode_request};
 use larder_wire::slot::{self, SLOTS};
@@ -40,51 +40,14 @@ impl Request {
     }
 }
 
-/// The text of `INFO`.
-#[derive(Default)]
-pub struct Info(String);
-
-impl Info {
-    pub fn fields(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.0.lines().filter_map(|line| line.split_once(':'))
-    }
-
-    pub fn get(&self, name: &str) -> Option<&str> {
-        self.fields().find(|(found, _)| *found == name).map(|(_, value)| value)
-    }
-
-    pub fn number(&self, name: &str) -> u64 {
-        self.get(name).and_then(|value| value.parse().ok()).unwrap_or(0)
-    }
-
-    /// The commands that were called, and how often. A subcommand is written like `xgroup|create`.
-    pub fn calls(&self) -> impl Iterator<Item = (&str, u64)> {
-        self.counts("cmdstat_", "calls=")
-    }
-
-    /// The databases with keys, and the number of these.
-    fn databases(&self) -> impl Iterator<Item = (u64, u64)> {
-        self.counts("db", "keys=").filter_map(|(number, keys)| Some((number.parse().ok()?, keys)))
-    }
-
-    fn counts(&self, prefix: &'static str, first: &'static str) -> impl Iterator<Item = (&str, u64)> {
-        self.fields().filter_map(move |(name, value)| {
-            Some((name.strip_prefix(prefix)?, value.strip_prefix(first)?.split(',').next()?.parse().ok()?))
-        })
-    }
-}
-
 /// A side as it was at the last [`Side::refresh`].
 pub struct Side {
-    pub endpoint: Endpoint,
-    pub is_larder: bool,
-    is_cluster: bool,
+    pub nodes: Nodes,
     /// The major and minor version of Redis that it claims.
     pub version: (u32, u32),
     pub map: SlotOwners,
     /// The node that is asked for the map.
     guide: String,
-    links: BTreeMap<String, Link>,
     /// All primaries, also those that are only about to get slots.
     pub primaries: BTreeMap<String, Info>,
     /// The databases that were ever seen with keys.
@@ -99,19 +62,15 @@ pub struct Side {
 
 impl Side {
     pub fn open(url: &str, name: &'static str) -> Result<Side, ImportError> {
-        let endpoint = Endpoint::parse(url, name)?;
-        let guide = endpoint.address.clone();
-        let mut link = Link::open(&endpoint, &guide)?;
-        let info = read_info(&mut link)?;
+        // An idle connection stays, since its loss shows that the node may have restarted.
+        let nodes = Nodes::open(endpoint::parse(url, name)?, Duration::MAX)?;
+        let guide = nodes.endpoint.address.clone();
         let mut version =
-            info.get("redis_version").unwrap_or_default().split('.').map(|part| part.parse().unwrap_or(0));
+            nodes.info.get("redis_version").unwrap_or_default().split('.').map(|part| part.parse().unwrap_or(0));
         let mut side = Side {
-            is_larder: info.get("larder_version").is_some(),
-            is_cluster: info.get("cluster_enabled") == Some("1"),
             version: (version.next().unwrap_or(0), version.next().unwrap_or(0)),
             map: SlotOwners::single(&guide),
-            links: BTreeMap::from([(guide.clone(), link)]),
-            endpoint,
+            nodes,
             guide,
             primaries: BTreeMap::new(),
             databases: BTreeSet::new(),
@@ -129,7 +88,7 @@ impl Side {
         let refreshed = self.refresh_map().and_then(|()| self.refresh_primaries());
         if refreshed.is_err() {
             // The guide may be down, or cut off from the others.
-            let mut nodes: Vec<&String> = self.map.nodes().chain([&self.endpoint.address]).collect();
+            let mut nodes: Vec<&String> = self.map.nodes().chain([&self.nodes.endpoint.address]).collect();
             nodes.sort_by_key(|address| (**address <= self.guide, *address));
             self.guide = nodes[0].clone();
         }
@@ -137,19 +96,15 @@ impl Side {
     }
 
     fn refresh_map(&mut self) -> Result<(), ImportError> {
-        if !self.is_cluster {
+        if !self.nodes.is_cluster() {
             return Ok(());
         }
         let address = self.guide.clone();
-        let reply = self.call(&address, &["CLUSTER", "NODES"])?;
-        let Some(map) = SlotOwners::parse(&String::from_utf8_lossy(reply.as_bytes().unwrap_or_default()), &address)
-        else {
-            return Err(ImportError::UnexpectedReply { address, request: "CLUSTER NODES" });
-        };
+        let map = self.with_link(&address, |link| Ok(link.slot_owners()?))?;
         map.check_complete().map_err(|error| ImportError::Unavailable { address, reason: error.to_string() })?;
         self.doubtful
             .extend((0..SLOTS).filter(|&slot| map.owner(slot.into()).ok() != self.map.owner(slot.into()).ok()));
-        self.links.retain(|address, _| map.nodes().any(|node| node == address));
+        self.nodes.close(|address| map.nodes().all(|node| node != address));
         self.map = map;
         Ok(())
     }
@@ -160,7 +115,7 @@ impl Side {
         for address in addresses {
             let info = self.with_link(&address, read_info)?;
             let is_owner = self.map.primaries.contains(&address);
-            if self.is_cluster && is_owner && info.get("role") == Some("slave") {
+            if self.nodes.is_cluster() && is_owner && info.get("role") == Some("slave") {
                 return Err(ImportError::Unavailable { address, reason: "it has become a replica".to_owned() });
             }
             self.databases.extend(info.databases().map(|(number, _)| number));
@@ -186,7 +141,7 @@ impl Side {
     /// The address of a single server that is a replica.
     pub fn replica(&self) -> Option<String> {
         let mut replicas =
-            self.primaries.iter().filter(|(_, info)| !self.is_cluster && info.get("role") == Some("slave"));
+            self.primaries.iter().filter(|(_, info)| !self.nodes.is_cluster() && info.get("role") == Some("slave"));
         replicas.next().map(|(address, _)| address.clone())
     }
 
@@ -199,9 +154,9 @@ impl Side {
         self.map.primaries.iter().filter_map(|address| self.primaries.get(address)).map(|info| info.number(field)).sum()
     }
 
-    /// [`Link::clock_offset_ms`] of the node with a key, and its possible error.
+    /// [`NodeConnection::clock_offset_ms`] of the node with a key, and its possible error.
     pub fn clock_of(&self, key: &[u8]) -> (i64, i64) {
-        let link = self.map.owner(slot::of(key).index()).ok().and_then(|address| self.links.get(address));
+        let link = self.map.owner(slot::of(key).index()).ok().and_then(|address| self.nodes.get(address));
         link.map_or((0, 0), |link| (link.clock_offset_ms, link.round_trip.as_millis() as i64 / 2 + 1))
     }
 
@@ -209,22 +164,20 @@ impl Side {
     pub fn with_link<T>(
         &mut self,
         address: &str,
-        work: impl FnOnce(&mut Link) -> Result<T, ImportError>,
+        work: impl FnOnce(&mut NodeConnection) -> Result<T, ImportError>,
     ) -> Result<T, ImportError> {
-        let mut link = self.links.remove(address).map_or_else(|| Link::open(&self.endpoint, address), Ok)?;
-        let result = work(&mut link);
+        let result = work(self.nodes.at(address)?);
         if matches!(result, Err(ImportError::Connection { .. })) {
+            self.nodes.close(|open| open == address);
             // The node may have restarted, or may still run writes of this connection.
             self.doubt(address);
-        } else {
-            self.links.insert(address.to_owned(), link);
         }
         result
     }
 
     /// Sends a command without keys to a node. An error reply is an error.
     pub fn call(&mut self, address: &str, words: &[impl AsRef<[u8]>]) -> Result<Reply, ImportError> {
-        self.with_link(address, |link| link.call(words))
+        self.with_link(address, |link| Ok(link.call(words)?))
     }
 
     /// Like [`Side::call`], to any primary. `None` if it refuses the command.
@@ -235,7 +188,7 @@ impl Side {
     /// Sends a command to the node with a key. An error reply is an error.
     pub fn call_for(&mut self, database: u64, key: &[u8], words: &[&[u8]]) -> Result<Reply, ImportError> {
         match self.run(database, &[Request::new(key, words)])?.remove(0).remove(0) {
-            Reply::Error(reply) => Err(link::refusal(&self.endpoint.address, words, &reply)),
+            Reply::Error(reply) => Err(NodeError::refused(&self.nodes.endpoint.address, words, &reply).into()),
             reply => Ok(reply),
         }
     }
@@ -269,7 +222,9 @@ impl Side {
         let (started, mut network, mut failure) = (Instant::now(), Duration::ZERO, None);
         let mut sent = Vec::new();
         for (address, routes) in routes {
-            match self.with_link(address, |link| link.select(database).and_then(|()| exchange.send(link, routes))) {
+            match self
+                .with_link(address, |link| link::select(link, database).and_then(|()| exchange.send(link, routes)))
+            {
                 Ok(()) => sent.push((address, routes)),
                 Err(error) => failure = Some(error),
             }
@@ -286,16 +241,16 @@ impl Side {
 }
 
 /// With `commandstats`, if the node has them.
-fn read_info(link: &mut Link) -> Result<Info, ImportError> {
+fn read_info(link: &mut NodeConnection) -> Result<Info, ImportError> {
     let replies = link.io(|connection| connection.pipeline(&[&["INFO"][..], &["INFO", "commandstats"]]))?;
     if let Reply::Error(reply) = &replies[0] {
-        return Err(link::refusal(&link.address, &["INFO"], reply));
+        return Err(NodeError::refused(&link.address, &["INFO"], reply).into());
     }
     let texts = replies.iter().filter(|reply| !reply.is_error()).filter_map(Reply::as_bytes);
-    let info = Info(texts.map(String::from_utf8_lossy).collect());
+    let info = Info::new(texts.map(String::from_utf8_lossy).collect::<String>());
     // Its databases are not all listed yet.
     if info.get("loading") == Some("1") {
-        return Err(link::refusal(&link.address, &["INFO"], b"LOADING it is loading its data"));
+        return Err(NodeError::refused(&link.address, &["INFO"], b"LOADING it is loading its data").into());
     }
     Ok(info)
 }
@@ -319,7 +274,7 @@ struct Exchange<'a> {
 }
 
 impl Exchange<'_> {
-    fn send(&self, link: &mut Link, routes: &[Route]) -> Result<(), ImportError> {
+    fn send(&self, link: &mut NodeConnection, routes: &[Route]) -> Result<(), ImportError> {
         let mut bytes = Vec::new();
         for Route { index, is_asking } in routes {
             for command in &self.requests[*index].commands[self.replies[*index].len()..] {
@@ -329,10 +284,10 @@ impl Exchange<'_> {
                 bytes.extend_from_slice(command);
             }
         }
-        link.io(|connection| connection.send_raw(&bytes))
+        Ok(link.io(|connection| connection.send_raw(&bytes))?)
     }
 
-    fn receive(&mut self, link: &mut Link, routes: &[Route]) -> Result<(), ImportError> {
+    fn receive(&mut self, link: &mut NodeConnection, routes: &[Route]) -> Result<(), ImportError> {
         for &Route { index, is_asking } in routes {
             let mut is_repeated = false;
             for _ in self.replies[index].len()..self.requests[index].commands.len() {
@@ -369,8 +324,7 @@ fn next_node(error: &[u8], from: &str) -> Option<(String, bool)> {
     };
     let port = address.rsplit_once(':')?.1;
     let host = Some(host_of(address)).filter(|host| !host.is_empty()).unwrap_or(host_of(from));
-    let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
-    Some((address, code == "ASK"))
+    Some((join_address(host, port), code == "ASK"))
 }
 
 #[cfg(test)]

@@ -102,7 +102,7 @@ impl Transfer<'_, '_> {
             matches!(state, KeyState::Present { payload, .. }
                 if payload.first() == Some(&value_type::MODULE_2) && rdb::notes_of(payload).contains(&LoadNote::RoundedNumbers))
         };
-        if !self.pair.source.is_larder && self.pair.target.is_larder {
+        if !self.pair.source.nodes.is_larder() && self.pair.target.nodes.is_larder() {
             for (key, _) in keys.iter().zip(states).filter(|(_, state)| is_rounded(state)) {
                 self.pair.warn(&format!("in the document \"{}\", {}", key.escape_ascii(), LoadNote::RoundedNumbers));
             }

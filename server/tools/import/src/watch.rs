@@ -5,8 +5,9 @@
 //! reply to a later ping, so it takes two pings to be sure.
 
 use crate::ImportError;
-use crate::link::{self, Link};
+use crate::link;
 use crate::side::{Side, all_slots};
+use larder_remote::NodeConnection;
 use larder_wire::connection::Connection;
 use larder_wire::resp::Reply;
 use parking_lot::{Condvar, Mutex};
@@ -85,7 +86,7 @@ impl Watch {
             if self.shared.state.lock().readers.contains_key(address) {
                 continue;
             }
-            let mut link = Link::open(&side.endpoint, address)?;
+            let mut link = side.nodes.endpoint.connect_to(address)?;
             link.call(&["HELLO", "3"])?;
             let started = Instant::now();
             link.call(&["CLIENT", "TRACKING", "ON", "BCAST"])?;
@@ -153,7 +154,7 @@ impl Drop for Watch {
 
 /// Runs until its connection fails, or its entry in [`WatchState::readers`] is removed.
 struct Reader {
-    link: Link,
+    link: NodeConnection,
     number: u64,
     shared: Arc<Shared>,
 }

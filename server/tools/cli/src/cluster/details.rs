@@ -152,7 +152,7 @@ mod tests {
     fn node(id: &str, is_up: bool, follows: Option<&str>) -> NodeStatus {
         let slots = if follows.is_none() { vec![(0, 9)] } else { Vec::new() };
         let (id, address, follows) = (id.to_owned(), format!("{id}:1"), follows.map(str::to_owned));
-        NodeStatus { id, address, is_primary: follows.is_none(), is_up, follows, slots, leaving: 0 }
+        NodeStatus { id, address, is_primary: follows.is_none(), is_up, follows, slots, ..NodeStatus::default() }
     }
 
     fn details(leaving: &[&str]) -> TopologyDetails {

@@ -2,9 +2,8 @@
 //! and lets the survivor with the newest log continue it.
 
 use super::details::items;
-use super::{AdminConnection, AdminError, CHECK_EVERY, print};
-use crate::connect::ConnectError;
-use larder_config::{ClusterCommand, Config};
+use super::{AdminConnection, AdminError, CHECK_EVERY, ClusterCommand, print};
+use larder_remote::{ConnectError, NodeError};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Write};
@@ -114,8 +113,8 @@ fn text(value: &Value) -> &str {
 
 impl Survey {
     /// Queries the node at this address, then all that any survivor knows.
-    fn take(at: &str, job: &ClusterCommand, config: &Config) -> Result<Survey, AdminError> {
-        let report = parse(&AdminConnection::open(at, &job.connect, config)?.call(PREVIEW)?)?;
+    fn take(at: &str, job: &ClusterCommand) -> Result<Survey, AdminError> {
+        let report = parse(&AdminConnection::open(at, job)?.call(PREVIEW)?)?;
         let cluster = report["cluster"].clone();
         let mut survey = Survey::default();
         survey.survivors.insert(text(&report["me"]).to_owned(), Survivor { address: at.to_owned(), report });
@@ -126,7 +125,7 @@ impl Survey {
             }
             let reports: Vec<Result<Option<Value>, AdminError>> = std::thread::scope(|scope| {
                 let threads: Vec<_> =
-                    batch.iter().map(|(_, address)| scope.spawn(move || query(address, job, config))).collect();
+                    batch.iter().map(|(_, address)| scope.spawn(move || query(address, job))).collect();
                 threads.into_iter().map(|thread| thread.join().unwrap_or(Err(AdminError::UnexpectedReply))).collect()
             });
             for ((id, address), report) in batch.into_iter().zip(reports) {
@@ -235,9 +234,9 @@ impl Survey {
     }
 
     /// Starts the recovery, and waits until the survivors have the new log.
-    fn recover(&self, source: &Survivor, job: &ClusterCommand, config: &Config) -> Result<(), AdminError> {
-        let mut connection = AdminConnection::open(&source.address, &job.connect, config)?;
-        let reply = connection.reply(&["CLUSTER", "RECOVER", "FORCE"])?;
+    fn recover(&self, source: &Survivor, job: &ClusterCommand) -> Result<(), AdminError> {
+        let mut connection = AdminConnection::open(&source.address, job)?;
+        let reply = connection.0.call(&["CLUSTER", "RECOVER", "FORCE"])?;
         let first_index = reply.as_int().ok_or(AdminError::UnexpectedReply)?;
         let deadline = Instant::now() + FOLLOW_TIMEOUT;
         // An earlier version only shows its epoch, which stays the same until the topology changes.
@@ -247,7 +246,7 @@ impl Survey {
         let follows =
             |report: Value| report["hears_leader"] == true && report["last_index"].as_i64() > Some(first_index);
         for (_, survivor) in self.survivors.iter().filter(|(id, survivor)| is_awaited(id, survivor)) {
-            while !query(&survivor.address, job, config)?.is_some_and(follows) {
+            while !query(&survivor.address, job)?.is_some_and(follows) {
                 if Instant::now() >= deadline {
                     return Err(AdminError::Recover(RecoverError::NotFollowing(survivor.address.clone())));
                 }
@@ -264,17 +263,21 @@ fn parse(reply: &str) -> Result<Value, AdminError> {
 
 /// The report of the node at an address; `None` if no cluster node answers there. A node that refuses the login or
 /// the command is alive, so that is an error.
-fn query(address: &str, job: &ClusterCommand, config: &Config) -> Result<Option<Value>, AdminError> {
-    let reply = AdminConnection::open(address, &job.connect, config).and_then(|mut node| match node.call(PREVIEW) {
+fn query(address: &str, job: &ClusterCommand) -> Result<Option<Value>, AdminError> {
+    let reply = AdminConnection::open(address, job).and_then(|mut node| match node.call(PREVIEW) {
         // It has an earlier version, or has not joined a cluster.
-        Err(AdminError::Refused(error)) if error.starts_with("ERR ") => node.call(&["CLUSTER", "TOPOLOGY"]),
+        Err(AdminError::Node(NodeError::Refused { reply, .. })) if reply.starts_with("ERR ") => {
+            node.call(&["CLUSTER", "TOPOLOGY"])
+        }
         reply => reply,
     });
     match reply {
         Ok(reply) => parse(&reply).map(Some),
         Err(
-            AdminError::Connect(ConnectError::Unreachable { .. } | ConnectError::Handshake { .. })
-            | AdminError::Connection(_)
+            AdminError::Node(
+                NodeError::Connect(ConnectError::Unreachable { .. } | ConnectError::Handshake { .. })
+                | NodeError::Connection { .. },
+            )
             | AdminError::Standalone(_),
         ) => Ok(None),
         Err(error) => Err(error),
@@ -294,14 +297,14 @@ fn confirm() -> Result<bool, AdminError> {
 }
 
 /// Runs `larder cluster recover` through the node at this address.
-pub(super) fn run(at: &str, job: &ClusterCommand, config: &Config, is_confirmed: bool) -> Result<(), AdminError> {
-    let survey = Survey::take(at, job, config)?;
+pub(super) fn run(at: &str, job: &ClusterCommand, is_confirmed: bool) -> Result<(), AdminError> {
+    let survey = Survey::take(at, job)?;
     let source = survey.choose_source()?;
     if !job.json {
         print(&survey.plan_text(source));
     }
     let result = match is_confirmed || !job.json && confirm()? {
-        true => survey.recover(source, job, config),
+        true => survey.recover(source, job),
         false => Err(AdminError::Recover(RecoverError::NotConfirmed)),
     };
     if job.json {

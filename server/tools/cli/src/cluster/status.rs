@@ -4,9 +4,9 @@
 //! no node answers at its announced address, as behind NAT or a tunnel, the queried node's view is used.
 
 use super::details::{TopologyDetails, items};
-use super::{AdminConnection, AdminError, NodeStatus, info_field, print, table};
-use crate::connect::ConnectError;
-use larder_config::{ClusterCommand, Config};
+use super::{AdminConnection, AdminError, ClusterCommand, NodeStatus, print, table};
+use larder_base::info::Info;
+use larder_remote::{ConnectError, NodeError};
 use larder_wire::slot::SLOTS;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -55,7 +55,7 @@ struct StatusReport {
     nodes: Vec<NodeStatus>,
     details: TopologyDetails,
     /// The queried node's reply to `CLUSTER INFO`.
-    info: String,
+    info: Info,
 }
 
 /// Prints the state of the cluster.
@@ -63,25 +63,25 @@ struct StatusReport {
 /// # Errors
 ///
 /// [`AdminError::SlotsNotServed`], or why the node cannot be queried.
-pub fn show(cluster: &mut AdminConnection, job: &ClusterCommand, config: &Config) -> Result<(), AdminError> {
-    let info = cluster.call(&["CLUSTER", "INFO"])?;
+pub(super) fn show(cluster: &mut AdminConnection, job: &ClusterCommand) -> Result<(), AdminError> {
+    let info = Info::new(cluster.call(&["CLUSTER", "INFO"])?);
     let queried = cluster.call(&["CLUSTER", "MYID"])?;
     let (nodes, topology) = cluster.nodes_and_topology()?;
     let mut report = StatusReport { nodes, details: TopologyDetails::of(&topology), info };
     // The queried node is known to run, so it shows whether announced addresses work from here.
     let asked: Vec<&NodeStatus> =
         report.nodes.iter().filter(|node| !node.slots.is_empty() || node.id == queried).collect();
-    let results = probe_all(&asked, job, config);
+    let results = probe_all(&asked, job);
     report.correct(&results);
     print(&if job.json { format!("{}\n", report.json(topology)) } else { report.text(&queried) });
     report.outage().map_or(Ok(()), |outage| Err(AdminError::SlotsNotServed(outage)))
 }
 
-fn probe_all(nodes: &[&NodeStatus], job: &ClusterCommand, config: &Config) -> BTreeMap<String, ProbeResult> {
+fn probe_all(nodes: &[&NodeStatus], job: &ClusterCommand) -> BTreeMap<String, ProbeResult> {
     let mut results = BTreeMap::new();
     for batch in nodes.chunks(PROBES_MAX) {
         thread::scope(|scope| {
-            let probes: Vec<_> = batch.iter().map(|&node| scope.spawn(move || probe(node, job, config))).collect();
+            let probes: Vec<_> = batch.iter().map(|&node| scope.spawn(move || probe(node, job))).collect();
             for (node, handle) in batch.iter().zip(probes) {
                 results.insert(node.id.clone(), handle.join().unwrap_or(ProbeResult::Unknown));
             }
@@ -90,25 +90,27 @@ fn probe_all(nodes: &[&NodeStatus], job: &ClusterCommand, config: &Config) -> BT
     results
 }
 
-fn probe(node: &NodeStatus, job: &ClusterCommand, config: &Config) -> ProbeResult {
+fn probe(node: &NodeStatus, job: &ClusterCommand) -> ProbeResult {
     let ask = || -> Result<ProbeResult, AdminError> {
-        let mut connection = AdminConnection::open(&node.address, &job.connect, config)?;
+        let mut connection = AdminConnection::open(&node.address, job)?;
         if connection.call(&["CLUSTER", "MYID"])? != node.id {
             return Ok(ProbeResult::Silent);
         }
-        let info = connection.call(&["CLUSTER", "INFO"])?;
+        let info = Info::new(connection.call(&["CLUSTER", "INFO"])?);
         // Earlier versions only report the whole cluster. If they know of no failed slots, the failure is their own.
-        Ok(match info_field(&info, "cluster_my_state") {
+        Ok(match info.get("cluster_my_state") {
             Some("ok") => ProbeResult::Serving,
             Some(_) => ProbeResult::NotServing,
-            None if info_field(&info, "cluster_state") == Some("ok") => ProbeResult::Serving,
-            None if info_field(&info, "cluster_slots_fail") == Some("0") => ProbeResult::NotServing,
+            None if info.get("cluster_state") == Some("ok") => ProbeResult::Serving,
+            None if info.get("cluster_slots_fail") == Some("0") => ProbeResult::NotServing,
             None => ProbeResult::Unknown,
         })
     };
     match ask() {
         Ok(result) => result,
-        Err(AdminError::Connect(ConnectError::Unreachable { .. }) | AdminError::Connection(_)) => ProbeResult::Silent,
+        Err(AdminError::Node(NodeError::Connect(ConnectError::Unreachable { .. }) | NodeError::Connection { .. })) => {
+            ProbeResult::Silent
+        }
         Err(_) => ProbeResult::Unknown,
     }
 }
@@ -118,7 +120,7 @@ impl StatusReport {
     fn correct(&mut self, results: &BTreeMap<String, ProbeResult>) {
         if !results.values().any(|result| matches!(result, ProbeResult::Serving | ProbeResult::NotServing)) {
             // No shard explains the failure that the queried node reports, so none is known to be served.
-            if info_field(&self.info, "cluster_state") != Some("ok") && self.down().next().is_none() {
+            if self.info.get("cluster_state") != Some("ok") && self.down().next().is_none() {
                 let primaries = self.nodes.iter().filter(|node| !node.slots.is_empty());
                 self.details.not_serving.extend(primaries.map(|node| node.id.clone()));
             }
@@ -164,7 +166,7 @@ impl StatusReport {
     fn outage(&self) -> Option<Outage> {
         let is_assigned = self.nodes.iter().map(NodeStatus::slot_count).sum::<u64>() == u64::from(SLOTS);
         // Until it has rejoined, a node lists the topology from before its restart.
-        let is_current = info_field(&self.info, "cluster_my_state") != Some("not_in_cluster");
+        let is_current = self.info.get("cluster_my_state") != Some("not_in_cluster");
         if is_assigned && is_current && self.down().next().is_none() {
             return None;
         }
@@ -194,7 +196,7 @@ impl StatusReport {
     fn text(&self, queried: &str) -> String {
         let mut text = table(&self.nodes, &self.details, io::stdout().is_terminal());
         let state = if self.outage().is_none() { "all slots are served" } else { "some slots are not served" };
-        let epoch = info_field(&self.info, "cluster_current_epoch").unwrap_or("?");
+        let epoch = self.info.get("cluster_current_epoch").unwrap_or("?");
         text.push_str(&format!("\n{state}, epoch {epoch}"));
         let moving: usize = self.nodes.iter().map(|node| node.leaving).sum();
         if moving > 0 {
@@ -262,7 +264,6 @@ impl StatusReport {
 mod tests {
     use super::ProbeResult::{NotServing, Serving, Silent};
     use super::*;
-    use crate::cluster::parse_node;
 
     /// Primaries `a` and `b` that the queried node lists as up, after they have answered. `c` is the replica of `a`.
     fn report(leader: Option<&str>, a: ProbeResult, b: ProbeResult) -> StatusReport {
@@ -271,10 +272,10 @@ mod tests {
             "b b:1@2 master - 0 0 1 connected 8192-16383",
             "c c:1@2 myself,slave a 0 0 1 connected",
         ];
-        let nodes = lines.into_iter().filter_map(parse_node).collect();
+        let nodes = lines.into_iter().filter_map(NodeStatus::parse).collect();
         let topology = json!({ "leader": leader, "voters": ["a", "b", "c"], "shards": [{ "in_sync": ["a", "c"] }] });
         let mut report =
-            StatusReport { nodes, details: TopologyDetails::of(&topology), info: "cluster_state:ok".to_owned() };
+            StatusReport { nodes, details: TopologyDetails::of(&topology), info: Info::new("cluster_state:ok") };
         report.correct(&[("a".to_owned(), a), ("b".to_owned(), b)].into());
         report
     }

@@ -2,9 +2,9 @@
 
 use super::screen::{KeyPress, Screen};
 use super::table::{Table, header};
-use super::{AdminConnection, AdminError, ROWS, TopReport, TopView, report, trouble};
-use crate::signals::Signals;
+use super::{NodeConnection, NodeError, ROWS, TopError, TopReport, TopView, report, trouble};
 use larder_engine::top_report::NodeTotals;
+use larder_process::signals::Signals;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread;
@@ -32,20 +32,20 @@ struct View {
 }
 
 /// A report, and the line that names trouble.
-type Update = Result<(TopReport, Option<String>), AdminError>;
+type Update = Result<(TopReport, Option<String>), NodeError>;
 
 /// Shows the node until the user quits or a signal arrives.
 ///
 /// # Errors
 ///
 /// If the node stops answering, or the terminal cannot be used.
-pub fn run(node: AdminConnection, at: &str) -> Result<(), AdminError> {
+pub(super) fn run(node: NodeConnection, at: &str) -> Result<(), TopError> {
     // A signal would otherwise end the process without restoring the terminal.
-    let is_stopped = Signals::listen().and_then(Signals::into_flag).map_err(AdminError::Terminal)?;
+    let is_stopped = Signals::listen().and_then(Signals::into_flag).map_err(TopError::Terminal)?;
     let (views, wanted) = channel();
     let (reports, received) = channel();
     thread::spawn(move || ask(node, &wanted, &reports));
-    let mut screen = Screen::open().map_err(AdminError::Terminal)?;
+    let mut screen = Screen::open().map_err(TopError::Terminal)?;
     let mut view =
         View { view: TopView::Prefixes, sorted: Table::FIRST_SORTED, last: None, before: None, trouble: None };
     let mut is_changed = true;
@@ -57,12 +57,12 @@ pub fn run(node: AdminConnection, at: &str) -> Result<(), AdminError> {
             is_changed = true;
         }
         if is_changed {
-            let (width, height) = screen.size().map_err(AdminError::Terminal)?;
+            let (width, height) = screen.size().map_err(TopError::Terminal)?;
             let (lines, titles) = view.lines(at, width, height);
-            screen.show(&lines, titles).map_err(AdminError::Terminal)?;
+            screen.show(&lines, titles).map_err(TopError::Terminal)?;
         }
-        let size = screen.size().map_err(AdminError::Terminal)?;
-        let key = screen.key(POLL).map_err(AdminError::Terminal)?;
+        let size = screen.size().map_err(TopError::Terminal)?;
+        let key = screen.key(POLL).map_err(TopError::Terminal)?;
         if key == Some(KeyPress::Quit) {
             break;
         }
@@ -77,7 +77,7 @@ pub fn run(node: AdminConnection, at: &str) -> Result<(), AdminError> {
 }
 
 /// Asks the node for reports until it fails or their receiver is gone.
-fn ask(mut node: AdminConnection, views: &Receiver<TopView>, reports: &Sender<Update>) {
+fn ask(mut node: NodeConnection, views: &Receiver<TopView>, reports: &Sender<Update>) {
     let mut view = TopView::Prefixes;
     loop {
         let report = report(&mut node, view, ROWS).map(|report| (report, trouble(&mut node)));

@@ -1,7 +1,8 @@
 //! The command `larder import`.
 
-use clap::{Arg, ArgAction, ArgMatches, Command};
+use clap::{Arg, ArgMatches, Command};
 use larder_base::duration;
+use larder_config::subcommand::{self, switch};
 use std::time::Duration;
 
 /// The command `larder import`.
@@ -34,13 +35,8 @@ pub enum ImportMode {
     Cutover,
 }
 
-/// The flags that are not settings when they follow the command.
-pub(crate) const NAMES: &[&str] =
-    &["check", "follow", "verify", "cutover", "replace", "source-load", "pause-max", "ttl-max"];
-
-pub(crate) fn command() -> Command {
+pub fn command() -> Command {
     let option = |name: &'static str, help: &'static str| Arg::new(name).long(name).help(help);
-    let flag = |name, help| option(name, help).action(ArgAction::SetTrue);
     let time = |name, help| {
         let parse = |text: &str| duration::parse(text).ok().filter(|time| (1..=100_000_000).contains(&time.as_secs()));
         option(name, help)
@@ -49,16 +45,14 @@ pub(crate) fn command() -> Command {
     };
     let percent =
         |text: &str| text.trim_end_matches('%').parse().ok().filter(|percent: &u8| (1..=100).contains(percent));
-    Command::new("import")
-        .about("Copy a running Redis, Valkey, Larder or memcached to another server or cluster")
-        .disable_version_flag(true)
+    subcommand::command("import", "Copy a running Redis, Valkey, Larder or memcached to another server or cluster")
         .arg(Arg::new("source").value_name("SOURCE").required(true).help("The server to read, or any node of its cluster"))
         .arg(Arg::new("target").value_name("TARGET").required(true).help("The server to write, or any node of its cluster"))
-        .arg(flag("check", "Only read, and name what would not work").conflicts_with_all(["follow", "verify", "cutover"]))
-        .arg(flag("follow", "After the copy, keep up with the source until Ctrl-C"))
-        .arg(flag("verify", "Only compare contents and TTLs; with --follow, compare while copying"))
-        .arg(flag("cutover", "Copy, follow and compare; then pause the source's writes, so that clients can switch"))
-        .arg(flag("replace", "Accept a target with keys: overwrite them, and delete those that the source lacks"))
+        .arg(switch("check", "Only read, and name what would not work").conflicts_with_all(["follow", "verify", "cutover"]))
+        .arg(switch("follow", "After the copy, keep up with the source until Ctrl-C"))
+        .arg(switch("verify", "Only compare contents and TTLs; with --follow, compare while copying"))
+        .arg(switch("cutover", "Copy, follow and compare; then pause the source's writes, so that clients can switch"))
+        .arg(switch("replace", "Accept a target with keys: overwrite them, and delete those that the source lacks"))
         .arg(
             option("source-load", "The share of its time that the source may spend on the import")
                 .value_name("PERCENT")
@@ -67,7 +61,7 @@ pub(crate) fn command() -> Command {
         )
         .arg(time("pause-max", "Give up a cutover that pauses writes for longer [default: 10s]").requires("cutover"))
         .arg(time("ttl-max", "The longest TTL of a key from memcached [default: 1h]"))
-        .arg(flag("json", "Print a line of JSON for each event"))
+        .arg(switch("json", "Print a line of JSON for each event"))
         .after_help(
             "An address is HOST:PORT, redis://USER:PASSWORD@HOST:PORT, or rediss://... for TLS. TLS takes options, as in \
              rediss://HOST?cacert=FILE&cert=FILE&key=FILE; also sni=HOST, verify-host and insecure. The source may be \
@@ -76,9 +70,7 @@ pub(crate) fn command() -> Command {
 }
 
 impl ImportCommand {
-    /// `None` if the command line has another command.
-    pub(crate) fn of(matches: &ArgMatches) -> Option<ImportCommand> {
-        let options = matches.subcommand_matches("import")?;
+    pub fn of(options: &ArgMatches) -> ImportCommand {
         let mode = match ["check", "cutover", "follow", "verify"].map(|name| options.get_flag(name)) {
             [true, ..] => ImportMode::Check,
             [_, true, ..] => ImportMode::Cutover,
@@ -86,15 +78,15 @@ impl ImportCommand {
             [.., true] => ImportMode::Verify,
             _ => ImportMode::Copy,
         };
-        Some(ImportCommand {
-            source: options.get_one("source").cloned()?,
-            target: options.get_one("target").cloned()?,
+        ImportCommand {
+            source: options.get_one("source").cloned().unwrap_or_default(),
+            target: options.get_one("target").cloned().unwrap_or_default(),
             mode,
             replaces: options.get_flag("replace"),
-            source_load_percent: options.get_one("source-load").copied()?,
+            source_load_percent: options.get_one("source-load").copied().unwrap_or_default(),
             pause_max: options.get_one("pause-max").copied().unwrap_or(Duration::from_secs(10)),
             ttl_max: options.get_one("ttl-max").copied(),
             json: options.get_flag("json"),
-        })
+        }
     }
 }

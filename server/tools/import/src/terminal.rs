@@ -1,12 +1,12 @@
 //! The terminal's side of `larder import`: progress, questions, and the result.
 
-use crate::signals::Signals;
+use crate::flags::{ImportCommand, ImportMode};
+use crate::{CheckReport, Event, ImportError, KeyProblems, Operator, OperatorInput, Progress, Report};
 use larder_base::memory;
 use larder_base::number::round_to;
 use larder_base::progress::ProgressLine;
 use larder_base::quote::push_quoted;
-use larder_config::{ImportCommand, ImportMode};
-use larder_import::{CheckReport, Event, ImportError, KeyProblems, Operator, OperatorInput, Progress, Report};
+use larder_process::signals::Signals;
 use serde_json::{Value, json};
 use std::io::{self, BufRead, Write};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -45,12 +45,12 @@ pub fn run(job: &ImportCommand) -> Result<(), ImportFailure> {
         input: None,
     };
     if job.mode == ImportMode::Check {
-        let report = larder_import::check(job, &mut terminal)?;
+        let report = crate::check(job, &mut terminal)?;
         terminal.print(check_json(&report), &check_text(&report));
         return if report.problems.is_empty() { Ok(()) } else { Err(ImportFailure::Problems(report.problems.len())) };
     }
     let mut report = Report::default();
-    let result = larder_import::run(job, &mut terminal, &mut report);
+    let result = crate::run(job, &mut terminal, &mut report);
     let seconds = started.elapsed().as_secs_f64();
     if result.is_ok() || job.json || report.copied + report.compared + report.not_copied.count() > 0 {
         let mut fields = report_json(&report, seconds);

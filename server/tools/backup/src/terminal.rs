@@ -1,14 +1,45 @@
 //! The terminal's side of `larder backup` and `larder restore`: progress, and the result.
 
-use super::connect;
-use larder_backup::{BackupError, Location, Nodes, Progress, Summary};
+use crate::backup::backup;
+use crate::restore::restore;
+use crate::{BackupError, Location, Progress, Summary, nodes};
+use clap::ArgMatches;
 use larder_base::memory;
 use larder_base::number::round_to;
 use larder_base::progress::ProgressBar;
-use larder_config::{BackupAction, BackupCommand, Config};
+use larder_config::{Config, ConnectOptions};
 use serde_json::json;
+use std::ffi::OsString;
 use std::io::{self, Write};
 use std::time::Instant;
+
+/// The command `larder backup` or `larder restore`.
+pub struct BackupCommand {
+    action: BackupAction,
+    /// A path, or `s3://BUCKET/KEY`.
+    location: OsString,
+    connect: ConnectOptions,
+    /// Whether to print JSON.
+    json: bool,
+}
+
+/// The direction in which data is copied.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum BackupAction {
+    Backup,
+    /// `force` accepts nodes that have keys. `as_new` leaves out the versions that order writes among sites.
+    Restore {
+        force: bool,
+        as_new: bool,
+    },
+}
+
+impl BackupCommand {
+    pub fn of(action: BackupAction, matches: &ArgMatches) -> BackupCommand {
+        let location = matches.get_one("location").cloned().unwrap_or_default();
+        BackupCommand { action, location, connect: ConnectOptions::of(matches), json: matches.get_flag("json") }
+    }
+}
 
 /// Runs either command.
 ///
@@ -18,8 +49,7 @@ use std::time::Instant;
 pub fn run(job: &BackupCommand, config: &Config) -> Result<(), BackupError> {
     let started = Instant::now();
     let location = Location::parse(&job.location, &|name| std::env::var(name).ok())?;
-    let open = |at: &str| Ok(connect::open(at, &job.connect, config)?);
-    let mut nodes = Nodes::open(&connect::address(job.at.as_deref(), &job.connect, config), &open)?;
+    let mut nodes = nodes::open(&job.connect, config)?;
     let mut bar = ProgressBar::on_terminal();
     let mut show = |progress| match progress {
         Progress::Saving { done, all } => bar.count(done, all, "keys saved"),
@@ -27,10 +57,8 @@ pub fn run(job: &BackupCommand, config: &Config) -> Result<(), BackupError> {
         Progress::Restoring { done, all } => bar.count(done, all, "keys restored"),
     };
     let summary = match job.action {
-        BackupAction::Backup => larder_backup::backup(&mut nodes, location, &mut show)?,
-        BackupAction::Restore { force, as_new } => {
-            larder_backup::restore(&mut nodes, location, force, as_new, &mut show)?
-        }
+        BackupAction::Backup => backup(&mut nodes, location, &mut show)?,
+        BackupAction::Restore { force, as_new } => restore(&mut nodes, location, force, as_new, &mut show)?,
     };
     drop(bar);
     // The work is done, even if this cannot be printed.

@@ -1,0 +1,4 @@
+//! Signals and child processes, for a node and for subcommands.
+
+pub mod parent_death;
+pub mod signals;
