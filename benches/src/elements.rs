@@ -121,9 +121,9 @@ fn cost(spec: &ServerSpec, operation: Operation, size: u64, collections: u64) ->
         seed: 1,
     };
     let before = used()?;
-    let filled = fill::fill(&plan, Some(server.pid()), None)?;
+    let filled = fill::fill(&plan, server.pid())?;
     let grown = used()?.saturating_sub(before) as f64;
-    let resident = filled.bytes_per_key().unwrap_or(f64::NAN);
+    let resident = filled.bytes_per_key;
     Ok(Cost { resident, used: grown / filled.keys as f64 })
 }
 

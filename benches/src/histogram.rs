@@ -16,14 +16,13 @@ const BUCKETS: usize = ((VALUE_BITS_MAX - SUB_BITS + 1) as usize) << SUB_BITS;
 pub struct LatencyHistogram {
     counts: Box<[u64]>,
     total: u64,
-    sum: u128,
     max: u64,
 }
 
 impl LatencyHistogram {
     /// An empty histogram of 34 KiB.
     pub fn new() -> Self {
-        Self { counts: vec![0; BUCKETS].into_boxed_slice(), total: 0, sum: 0, max: 0 }
+        Self { counts: vec![0; BUCKETS].into_boxed_slice(), total: 0, max: 0 }
     }
 
     /// Records a value several times, because all replies of one read have the same arrival time.
@@ -33,7 +32,6 @@ impl LatencyHistogram {
         }
         self.counts[index_of(nanos)] += times;
         self.total += times;
-        self.sum += u128::from(nanos) * u128::from(times);
         self.max = self.max.max(nanos);
     }
 
@@ -43,7 +41,6 @@ impl LatencyHistogram {
             *mine += theirs;
         }
         self.total += other.total;
-        self.sum += other.sum;
         self.max = self.max.max(other.max);
     }
 
@@ -59,11 +56,6 @@ impl LatencyHistogram {
             }
         }
         self.max
-    }
-
-    /// The exact mean in nanoseconds. 0 if the histogram is empty.
-    pub fn mean(&self) -> f64 {
-        if self.total == 0 { 0.0 } else { self.sum as f64 / self.total as f64 }
     }
 
     /// The exact maximum.
@@ -140,7 +132,6 @@ mod tests {
             let got = histogram.quantile(quantile) as f64;
             assert!((got / expected - 1.0).abs() < 0.01, "{quantile}: {got}");
         }
-        assert_eq!(histogram.mean(), 500_500.0);
         assert_eq!(histogram.max(), 1_000_000);
     }
 
@@ -155,7 +146,6 @@ mod tests {
         }
         left.merge(&right);
         assert_eq!(left.len(), both.len());
-        assert_eq!(left.mean(), both.mean());
         for quantile in [0.01, 0.5, 0.9, 0.999, 1.0] {
             assert_eq!(left.quantile(quantile), both.quantile(quantile));
         }
@@ -172,6 +162,5 @@ mod tests {
     #[test]
     fn an_empty_histogram_returns_zero() {
         assert_eq!(LatencyHistogram::new().quantile(0.99), 0);
-        assert_eq!(LatencyHistogram::new().mean(), 0.0);
     }
 }

@@ -1,10 +1,7 @@
-//! The load generator, and comparisons with other servers. The subcommands are `load`, `fill`, `compare`,
-//! `elements`, `expire`, `replication`, `snapshot`, `cluster`, `warm`, `client` and `constant`. See
-//! `README.md`.
+//! Comparisons of Larder with other servers, which give the figures in the manual. See `README.md`.
 
 mod applications;
 mod client;
-mod cluster;
 mod commands;
 mod compare;
 mod constant;
@@ -22,7 +19,6 @@ mod os;
 mod proc;
 mod query;
 mod random;
-mod replication;
 mod reply;
 mod request;
 mod snapshot;
@@ -59,16 +55,12 @@ fn run() -> Result<(), BenchError> {
     os::raise_open_files().map_err(BenchError::io("cannot raise the limit of open files"))?;
     os::catch_interrupts().map_err(BenchError::io("cannot install the Ctrl-C handler"))?;
     match subcommand {
-        Subcommand::Load(options) => load::run(&options),
-        Subcommand::Fill(options) => fill::run(&options),
         Subcommand::Compare(options) if options.applications => applications::run(&options),
         Subcommand::Compare(options) if options.commands => commands::run(&options),
         Subcommand::Compare(options) => compare::run(&options),
         Subcommand::Elements(options) => elements::run(&options),
         Subcommand::Expire(options) => expire::run(&options),
-        Subcommand::Replication(options) => replication::run(&options),
         Subcommand::Snapshot(options) => snapshot::run(&options),
-        Subcommand::Cluster(options) => cluster::run(&options),
         Subcommand::Warm(options) => warm::run(&options),
         Subcommand::Client(options) => client::run(&options),
         Subcommand::Constant(options) => constant::run(&options),

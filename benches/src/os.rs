@@ -85,22 +85,6 @@ impl Epoll {
         }
     }
 
-    /// Like [`Epoll::wait`], with a timeout in nanoseconds. The actual sleep is some tens of microseconds
-    /// longer.
-    pub fn wait_for(&mut self, time: Duration) -> io::Result<usize> {
-        let time = libc::timespec { tv_sec: time.as_secs() as libc::time_t, tv_nsec: time.subsec_nanos().into() };
-        // SAFETY: the kernel reads the time. It writes at most `EVENTS` events, and the buffer has that many.
-        // There is no signal mask.
-        let count = unsafe {
-            let events = self.events.as_mut_ptr();
-            libc::epoll_pwait2(self.epoll.as_raw_fd(), events, self.events.len() as i32, &time, std::ptr::null())
-        };
-        match check(count) {
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(0),
-            other => Ok(other? as usize),
-        }
-    }
-
     /// The event at `index` from the last [`Epoll::wait`].
     pub fn ready(&self, index: usize) -> Ready {
         let libc::epoll_event { events, u64: token } = self.events[index];

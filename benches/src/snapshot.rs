@@ -98,11 +98,11 @@ fn round(options: &SnapshotArgs, spec: &ServerSpec, results: &mut SnapshotResult
         cores: options.client_cores.clone(),
         seed: 1,
     };
-    fill::fill(&plan(Operation::Set, LoadPace::Closed, 8, 100), Some(server.pid()), None)?;
+    fill::fill(&plan(Operation::Set, LoadPace::Closed, 8, 100), server.pid())?;
     let mix = Operation::Mix { set_share: options.set_share };
     let mut generator = LoadGenerator::connect(&plan(mix, LoadPace::Open { rate: options.rate }, CONNECTIONS, 1))?;
-    generator.run(RunLimit::Time(Duration::from_secs(1)), None)?;
-    results.quiet.merge(&generator.run(RunLimit::Time(options.time), None)?.latencies);
+    generator.run(RunLimit::Time(Duration::from_secs(1)))?;
+    results.quiet.merge(&generator.run(RunLimit::Time(options.time))?.latencies);
     let memory = MemoryBaseline::new(server.pid()).map_err(BenchError::io("cannot read a server's memory"))?;
     let ((), extra) = memory.watch(|| saving(options, &server, &mut generator, results))?;
     results.extra_bytes = results.extra_bytes.max(extra);
@@ -124,7 +124,7 @@ fn saving(
         let started = Instant::now();
         query(server.address(), "BGSAVE").map_err(query_error())?;
         loop {
-            let LoadResult { latencies, .. } = generator.run(RunLimit::Time(POLL_INTERVAL), None)?;
+            let LoadResult { latencies, .. } = generator.run(RunLimit::Time(POLL_INTERVAL))?;
             let info = query(server.address(), "INFO persistence").map_err(query_error())?;
             if info.contains("rdb_bgsave_in_progress:0") {
                 if !info.contains("rdb_last_bgsave_status:ok") {

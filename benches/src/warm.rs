@@ -157,11 +157,8 @@ fn stop(server: &ServerProcess) -> Result<(), BenchError> {
 
 fn loaded(server: &ServerProcess) -> Result<(u64, u64), BenchError> {
     let info = query(server.address(), "INFO warm").map_err(BenchError::io("cannot query the server"))?;
-    let field = |name: &str| {
-        let line = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-        line.and_then(|value| value.trim().parse().ok()).unwrap_or(0)
-    };
-    Ok((field("larder_warm_preload_loaded"), field("larder_warm_preload_ms")))
+    let info = larder_base::info::Info::new(info);
+    Ok((info.number("larder_warm_preload_loaded"), info.number("larder_warm_preload_ms")))
 }
 
 fn sum(seconds: &[HitCounts]) -> HitCounts {

@@ -3,16 +3,18 @@
 //! Each measurement starts a new process. The servers take turns within a round, so the figures of a ratio are
 //! only seconds apart.
 
+mod cluster;
 mod loads;
+mod replica;
 mod report;
 
-use crate::cluster::Nodes;
 use crate::compare::{self, CompareArgs, ServerProcess, ServerSpec};
 use crate::error::BenchError;
 use crate::generator::{LoadGenerator, LoadPace, LoadPlan, RunLimit};
 use crate::query::query;
 use crate::workload::WorkloadSpec;
-use crate::{fill, os, proc, replication};
+use crate::{fill, os, proc};
+use cluster::Nodes;
 use larder_base::progress::ProgressLine;
 use larder_client::slot;
 use loads::{ApplicationLoad, Figure, ServerSetup};
@@ -93,8 +95,8 @@ impl LoadRun<'_> {
             Figure::Forwarding => self.forwarding(),
             Figure::ResidentBytes => {
                 let server = self.start()?;
-                let filled = fill::fill(&self.fill_plan(server.address()), Some(server.pid()), None)?;
-                Ok(filled.bytes_per_key().unwrap_or(f64::NAN))
+                let filled = fill::fill(&self.fill_plan(server.address()), server.pid())?;
+                Ok(filled.bytes_per_key)
             }
             Figure::KeysHeld => {
                 let server = self.start()?;
@@ -125,8 +127,8 @@ impl LoadRun<'_> {
 
     fn start_replica(&self, primary: &ServerProcess) -> Result<ServerProcess, BenchError> {
         let cores = Some(&self.options.client_cores[..]).filter(|cores| !cores.is_empty());
-        let replica = ServerProcess::start(&replication::replica_of(self.spec, primary.address().port()), cores)?;
-        replication::wait_until_online(primary, &replica)?;
+        let replica = ServerProcess::start(&replica::replica_of(self.spec, primary.address().port()), cores)?;
+        replica::wait_until_online(primary, &replica)?;
         Ok(replica)
     }
 
@@ -171,7 +173,7 @@ impl LoadRun<'_> {
         let cpu_after = |pause: Duration| -> Result<Duration, BenchError> {
             thread::sleep(pause);
             if let Some(replica) = replica {
-                replication::wait_until_caught_up(&servers[0], replica)?;
+                replica::wait_until_caught_up(&servers[0], replica)?;
             }
             let total: std::io::Result<Duration> = servers.iter().map(|server| proc::cpu_time(server.pid())).sum();
             total.map_err(BenchError::io("cannot read a server's CPU time"))
@@ -218,7 +220,7 @@ impl LoadRun<'_> {
 
 /// Errors and misses are cheaper than the intended work, so both fail the measurement.
 fn send_requests(generator: &mut LoadGenerator, count: u64) -> Result<(), BenchError> {
-    let tally = generator.run(RunLimit::Requests(count), None)?.tally;
+    let tally = generator.run(RunLimit::Requests(count))?.tally;
     match (tally.first_error, tally.misses) {
         (None, 0) => Ok(()),
         (None, misses) => Err(BenchError::Server(format!("{misses} reads of stored keys missed"))),

@@ -246,9 +246,8 @@ impl<'a> ServerRound<'a> {
         let mut plan = LoadPlan { connections: FILL.0, depth, ..self.plan(scenario, LoadPace::Closed) };
         plan.workload.operation = scenario.operation.fill_operation();
         plan.workload.members = scenario.filled;
-        let filled =
-            fill::fill(&plan, Some(self.server.pid()), None).map_err(|error| self.add_context(scenario.name, error))?;
-        Ok(filled.bytes_per_key())
+        let filled = fill::fill(&plan, self.server.pid()).map_err(|error| self.add_context(scenario.name, error))?;
+        Ok(Some(filled.bytes_per_key))
     }
 
     /// Restores the initial data for scenarios on collections and long values, which other scenarios may have
@@ -275,8 +274,8 @@ impl<'a> ServerRound<'a> {
         let plan = self.plan(scenario, pace);
         let run = || {
             let mut generator = LoadGenerator::connect(&plan)?;
-            generator.run(RunLimit::Time(self.options.warmup), None)?;
-            load::measure(&mut generator, RunLimit::Time(self.options.time), Some(self.server.pid()), None)
+            generator.run(RunLimit::Time(self.options.warmup))?;
+            load::measure(&mut generator, RunLimit::Time(self.options.time), self.server.pid())
         };
         run()
             .map(|measured| Some(ScenarioResult::of(&measured, self.options.client_threads)))

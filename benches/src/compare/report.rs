@@ -34,7 +34,7 @@ impl ScenarioResult {
         let reads = outcome.tally.hits + outcome.tally.misses;
         Self {
             ops: outcome.rate(),
-            cpu: measured.server_cpu_micros().unwrap_or(f64::NAN),
+            cpu: measured.server_cpu_micros(),
             p50: measured.latency_micros(0.5),
             p99: measured.latency_micros(0.99),
             p999: measured.latency_micros(0.999),

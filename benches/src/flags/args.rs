@@ -5,37 +5,6 @@ use clap::builder::RangedU64ValueParser;
 use clap::{Arg, ArgAction, value_parser};
 use std::path::PathBuf;
 
-/// The values of `--op`.
-pub(super) const OPERATIONS: [&str; 14] =
-    ["get", "set", "mix", "incr", "mset", "mget", "lpush", "lrange", "sadd", "hset", "zadd", "zrange", "xadd", "exec"];
-
-pub(super) fn server_args() -> [Arg; 4] {
-    [
-        Arg::new("host").long("host").short('h').default_value("127.0.0.1").help("The server's name or address"),
-        port(),
-        choice("protocol", ["resp", "memcache"]).default_value("resp").help("The protocol"),
-        Arg::new("pid")
-            .long("pid")
-            .value_parser(value_parser!(u32))
-            .help("The server's process id, to measure its CPU time and memory"),
-    ]
-}
-
-pub(super) fn key_args() -> [Arg; 5] {
-    [
-        keys(),
-        key_length(),
-        value_length(),
-        Arg::new("ttl")
-            .long("ttl")
-            .value_name("SECONDS")
-            .value_parser(value_parser!(u32).range(1..))
-            .help("The TTL of each SET"),
-        // `-h` sets the host, as in redis-cli.
-        Arg::new("help").long("help").action(ArgAction::Help).help("Print help"),
-    ]
-}
-
 pub(super) fn port() -> Arg {
     Arg::new("port")
         .long("port")
@@ -57,24 +26,12 @@ pub(super) fn keys() -> Arg {
     number("keys").default_value("1000000").help("Keys in the key space")
 }
 
-pub(super) fn members() -> Arg {
-    number("members").default_value("100").help("Members of each collection; --keys counts the collections")
-}
-
 pub(super) fn key_length() -> Arg {
     number("key-length").default_value("16").value_name("BYTES").help("The length of a key in bytes")
 }
 
 pub(super) fn value_length() -> Arg {
     number("value-length").default_value("64").value_name("BYTES").help("The length of a value in bytes")
-}
-
-pub(super) fn connections(default: &'static str) -> Arg {
-    number("connections").short('c').default_value(default).help("Connections")
-}
-
-pub(super) fn pipeline(default: &'static str) -> Arg {
-    number("pipeline").short('P').default_value(default).help("Requests in flight per connection")
 }
 
 pub(super) fn seed() -> Arg {

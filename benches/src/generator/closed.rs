@@ -6,18 +6,12 @@
 
 use super::{GeneratorThread, LoadPace, LoadResult, RunLimit, RunStats};
 use crate::error::BenchError;
-use std::sync::atomic::AtomicU64;
 
 /// Maximum wait for events. It limits the delay in noticing Ctrl-C and a silent server.
 const WAIT_MILLIS: i32 = 100;
 
 /// Runs the share of one thread.
-pub fn run(
-    worker: &mut GeneratorThread,
-    limit: RunLimit,
-    pace: LoadPace,
-    replies: &AtomicU64,
-) -> Result<LoadResult, BenchError> {
+pub fn run(worker: &mut GeneratorThread, limit: RunLimit, pace: LoadPace) -> Result<LoadResult, BenchError> {
     let mut stats = RunStats::start();
     let mut budget = RequestBudget::new(limit);
     let mut busy_connections = 0usize;
@@ -56,7 +50,7 @@ pub fn run(
                 connection.send(&mut worker.requests, count)?;
             }
         }
-        stats.end_iteration(true, replies, batch_replies)?;
+        stats.end_iteration(true, batch_replies)?;
     }
     Ok(stats.outcome(0))
 }

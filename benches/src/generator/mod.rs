@@ -17,9 +17,7 @@ use crate::reply::ReplyTally;
 use crate::request::Requests;
 use crate::workload::WorkloadSpec;
 use connection::LoadConnection;
-pub use connection::send;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -93,7 +91,6 @@ impl LoadResult {
 pub struct LoadGenerator {
     workers: Vec<GeneratorThread>,
     pace: LoadPace,
-    replies: AtomicU64,
 }
 
 /// The connections of one thread.
@@ -118,35 +115,22 @@ impl LoadGenerator {
     pub fn connect(plan: &LoadPlan) -> Result<Self, BenchError> {
         check(plan)?;
         let workers = (0..plan.threads).map(|index| GeneratorThread::connect(plan, index)).collect::<Result<_, _>>()?;
-        Ok(Self { workers, pace: plan.pace, replies: AtomicU64::new(0) })
+        Ok(Self { workers, pace: plan.pace })
     }
 
-    /// Sends requests until the limit is reached, waits for their replies, and returns the results. `on_progress` is
-    /// called about five times per second with the number of replies.
+    /// Sends requests until the limit is reached, waits for their replies, and returns the results.
     ///
     /// # Errors
     ///
     /// Why a connection failed. The generator cannot be used afterwards.
-    pub fn run(
-        &mut self,
-        limit: RunLimit,
-        mut on_progress: Option<&mut dyn FnMut(u64)>,
-    ) -> Result<LoadResult, BenchError> {
+    pub fn run(&mut self, limit: RunLimit) -> Result<LoadResult, BenchError> {
         let (pace, threads) = (self.pace, self.workers.len());
-        self.replies.store(0, Ordering::Relaxed);
-        let replies = &self.replies;
         thread::scope(|scope| {
             let parts = self.workers.iter_mut().enumerate().map(|(index, worker)| {
                 let part = ThreadShare::of(limit, pace, index, threads);
-                scope.spawn(move || worker.run(&part, replies))
+                scope.spawn(move || worker.run(&part))
             });
             let parts: Vec<_> = parts.collect();
-            if let Some(on_progress) = &mut on_progress {
-                while parts.iter().any(|part| !part.is_finished()) {
-                    thread::park_timeout(Duration::from_millis(200));
-                    on_progress(replies.load(Ordering::Relaxed));
-                }
-            }
             let outcomes = parts.into_iter().map(|part| part.join().expect("a generator thread does not panic"));
             outcomes.reduce(merge_results).expect("a plan has at least one thread")
         })
@@ -228,15 +212,15 @@ impl GeneratorThread {
         })
     }
 
-    fn run(&mut self, part: &ThreadShare, replies: &AtomicU64) -> Result<LoadResult, BenchError> {
+    fn run(&mut self, part: &ThreadShare) -> Result<LoadResult, BenchError> {
         if let Some(core) = self.core {
             os::pin_thread(core).map_err(BenchError::io(format!("cannot run on core {core}")))?;
         }
         let cpu = || proc::own_cpu_time().map_err(BenchError::io("cannot read this thread's CPU time"));
         let cpu_before = cpu()?;
         let mut outcome = match part.pace {
-            LoadPace::Closed | LoadPace::Reconnecting => closed::run(self, part.limit, part.pace, replies)?,
-            LoadPace::Open { rate } => open::run(self, part.limit, open::Schedule::new(rate, part.phase), replies)?,
+            LoadPace::Closed | LoadPace::Reconnecting => closed::run(self, part.limit, part.pace)?,
+            LoadPace::Open { rate } => open::run(self, part.limit, open::Schedule::new(rate, part.phase))?,
         };
         outcome.generator_cpu = cpu()?.saturating_sub(cpu_before);
         Ok(outcome)
@@ -269,11 +253,10 @@ impl RunStats {
         self.now
     }
 
-    fn end_iteration(&mut self, expects_replies: bool, replies: &AtomicU64, arrived: u64) -> Result<(), BenchError> {
+    fn end_iteration(&mut self, expects_replies: bool, arrived: u64) -> Result<(), BenchError> {
         self.update_clock();
         if arrived > 0 {
             self.last_reply_at = self.now;
-            replies.fetch_add(arrived, Ordering::Relaxed);
         }
         if os::interrupted() {
             return Err(BenchError::Interrupted);

@@ -8,7 +8,6 @@
 use super::{GeneratorThread, LoadResult, RunLimit, RunStats};
 use crate::error::BenchError;
 use std::collections::VecDeque;
-use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 /// The times at which requests are due, in nanoseconds from the start.
@@ -53,12 +52,7 @@ const GRACE: Duration = Duration::from_millis(500);
 const SLEEP_MILLIS_MAX: u64 = 100;
 
 /// Runs the share of one thread.
-pub fn run(
-    worker: &mut GeneratorThread,
-    limit: RunLimit,
-    schedule: Schedule,
-    replies: &AtomicU64,
-) -> Result<LoadResult, BenchError> {
+pub fn run(worker: &mut GeneratorThread, limit: RunLimit, schedule: Schedule) -> Result<LoadResult, BenchError> {
     let (count, end) = (schedule.count(limit), schedule.end(limit));
     let mut stats = RunStats::start();
     let mut picker = ConnectionPicker::new(worker.connections.len(), worker.depth);
@@ -99,7 +93,7 @@ pub fn run(
         if picker.in_flight == 0 {
             stats.last_reply_at = stats.now;
         }
-        stats.end_iteration(picker.in_flight > 0, replies, batch_replies)?;
+        stats.end_iteration(picker.in_flight > 0, batch_replies)?;
     }
     Ok(stats.outcome(count - next))
 }

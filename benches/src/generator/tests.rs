@@ -57,7 +57,7 @@ fn a_closed_loop_sends_exactly_the_requests_asked_for() {
         serve(|number, socket| if number % 2 == 0 { hit(socket) } else { socket.write_all(b"$-1\r\n").is_ok() });
     let mut generator = LoadGenerator::connect(&plan(address)).unwrap();
     for _ in 0..2 {
-        let outcome = generator.run(RunLimit::Requests(1001), None).unwrap();
+        let outcome = generator.run(RunLimit::Requests(1001)).unwrap();
         assert_eq!(outcome.tally.replies, 1001);
         assert_eq!(outcome.tally.hits + outcome.tally.misses, 1001);
         assert_eq!(outcome.latencies.len(), 1001);
@@ -71,7 +71,7 @@ fn a_reconnecting_loop_sends_one_request_on_each_connection() {
     let mut generator =
         LoadGenerator::connect(&LoadPlan { pace: LoadPace::Reconnecting, depth: 1, ..plan(address) }).unwrap();
     for _ in 0..2 {
-        assert_eq!(generator.run(RunLimit::Requests(20), None).unwrap().tally.hits, 20);
+        assert_eq!(generator.run(RunLimit::Requests(20)).unwrap().tally.hits, 20);
     }
 }
 
@@ -80,7 +80,7 @@ fn an_open_loop_keeps_its_rate() {
     let address = serve(|_, socket| hit(socket));
     let mut generator =
         LoadGenerator::connect(&LoadPlan { pace: LoadPace::Open { rate: 2000.0 }, ..plan(address) }).unwrap();
-    let outcome = generator.run(RunLimit::Time(Duration::from_millis(500)), None).unwrap();
+    let outcome = generator.run(RunLimit::Time(Duration::from_millis(500))).unwrap();
     assert_eq!(outcome.tally.replies + outcome.unsent, 1000);
     assert!(outcome.elapsed >= Duration::from_millis(498), "{:?}", outcome.elapsed);
 }
@@ -95,7 +95,7 @@ fn an_open_loop_counts_the_wait_of_requests_that_could_not_be_sent() {
     let pace = LoadPace::Open { rate: 1000.0 };
     let mut generator =
         LoadGenerator::connect(&LoadPlan { pace, connections: 1, depth: 1, threads: 1, ..plan(address) }).unwrap();
-    let outcome = generator.run(RunLimit::Requests(100), None).unwrap();
+    let outcome = generator.run(RunLimit::Requests(100)).unwrap();
     assert_eq!(outcome.tally.replies, 100);
     assert!(outcome.latencies.max() >= 890_000_000, "{}", outcome.latencies.max());
     assert!(outcome.latencies.quantile(0.5) >= 430_000_000, "{}", outcome.latencies.quantile(0.5));
@@ -110,7 +110,7 @@ fn an_overloaded_open_loop_ends_on_time_and_counts_unsent_requests() {
     let pace = LoadPace::Open { rate: 1000.0 };
     let mut generator =
         LoadGenerator::connect(&LoadPlan { pace, connections: 1, depth: 1, threads: 1, ..plan(address) }).unwrap();
-    let outcome = generator.run(RunLimit::Time(Duration::from_millis(200)), None).unwrap();
+    let outcome = generator.run(RunLimit::Time(Duration::from_millis(200))).unwrap();
     assert_eq!(outcome.tally.replies + outcome.unsent, 200);
     assert!(outcome.unsent > 100, "{}", outcome.unsent);
 }
@@ -121,7 +121,7 @@ fn a_closed_connection_is_an_error() {
         socket.write_all(b"-ERR max number of clients reached\r\n").ok();
         false
     });
-    let error = LoadGenerator::connect(&plan(address)).unwrap().run(RunLimit::Requests(100), None).unwrap_err();
+    let error = LoadGenerator::connect(&plan(address)).unwrap().run(RunLimit::Requests(100)).unwrap_err();
     // The system may report a reset instead, because some requests were not read.
     assert!(matches!(error, BenchError::Closed { .. } | BenchError::Io { .. }), "{error}");
 }
@@ -129,7 +129,7 @@ fn a_closed_connection_is_an_error() {
 #[test]
 fn more_replies_than_requests_are_an_error() {
     let address = serve(|_, socket| socket.write_all(b"+OK\r\n+OK\r\n").is_ok());
-    let error = LoadGenerator::connect(&plan(address)).unwrap().run(RunLimit::Requests(100), None).unwrap_err();
+    let error = LoadGenerator::connect(&plan(address)).unwrap().run(RunLimit::Requests(100)).unwrap_err();
     assert!(matches!(error, BenchError::TooManyReplies), "{error}");
 }
 

@@ -4,17 +4,12 @@ use crate::compare::{ServerProcess, ServerSpec, free_port};
 use crate::error::BenchError;
 use crate::os;
 use crate::query::query;
-use crate::workload::WorkloadSpec;
-use larder_client::connection::Connection;
-use larder_client::slot::{self, SLOTS};
+use larder_client::slot::SLOTS;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::thread;
 use std::time::{Duration, Instant};
-
-/// Keys per pipeline when filling the cluster.
-const FILL_BATCH_KEYS: u64 = 1000;
 
 pub struct Nodes {
     program: PathBuf,
@@ -153,65 +148,9 @@ impl Nodes {
         parsed.ok_or_else(|| BenchError::Server(format!("cannot parse CLUSTER NODES: {text}")))
     }
 
-    /// The number of keys on all nodes, after moved keys were deleted at their old owner.
-    ///
-    /// # Errors
-    ///
-    /// If a node does not answer.
-    pub fn keys(&self) -> Result<u64, BenchError> {
-        let count = |node: &ServerProcess| {
-            // With the setting `routing forward`, `DBSIZE` counts the keys of all nodes.
-            let text = query(node.address(), "INFO keyspace").map_err(BenchError::io("cannot query a node"))?;
-            let keys = text.split_once("db0:keys=").map_or("0", |(_, rest)| rest.split(',').next().unwrap_or(rest));
-            keys.parse::<u64>().map_err(|_| BenchError::Server(format!("cannot parse INFO keyspace: {text}")))
-        };
-        self.running.iter().map(count).sum()
-    }
-
-    /// Stores each key at the node that serves it.
-    ///
-    /// # Errors
-    ///
-    /// If a node rejects a key.
-    pub fn fill(&self, base: &WorkloadSpec) -> Result<(), BenchError> {
-        let map = self.slots()?;
-        let value = vec![b'v'; base.value_length];
-        for node in &self.running {
-            let fill_error = |error| BenchError::Server(format!("cannot store keys on a node: {error}"));
-            let mut connection = Connection::open(node.address()).map_err(fill_error)?;
-            let mut batch: Vec<[Vec<u8>; 3]> = Vec::new();
-            for number in 0..base.key_count {
-                let key = key(base, number);
-                if map.owner(slot::of(&key).index()) == node.address().port() {
-                    batch.push([b"SET".to_vec(), key, value.clone()]);
-                }
-                if batch.len() as u64 == FILL_BATCH_KEYS || number + 1 == base.key_count {
-                    let replies = connection.pipeline(&batch).map_err(fill_error)?;
-                    if let Some(reply) = replies.iter().find(|reply| reply.is_error()) {
-                        return Err(BenchError::Server(format!("a node rejected a key: {reply:?}")));
-                    }
-                    batch.clear();
-                }
-            }
-        }
-        Ok(())
-    }
-
     pub fn output_tail(&self) -> String {
         self.running.iter().map(ServerProcess::output_tail).collect()
     }
-}
-
-/// The key with this number: a letter, and the number with leading zeros.
-pub fn key(base: &WorkloadSpec, number: u64) -> Vec<u8> {
-    format!("k{number:0width$}", width = base.key_length - 1).into_bytes()
-}
-
-/// The number of keys in each slot.
-pub fn keys_by_slot(base: &WorkloadSpec) -> Vec<u64> {
-    let mut counts = vec![0; SlotOwners::LEN];
-    (0..base.key_count).for_each(|number| counts[slot::of(&key(base, number)).index()] += 1);
-    counts
 }
 
 #[cfg(test)]
@@ -238,13 +177,5 @@ mod tests {
         assert!(!moves && !map.is_balanced(2) && !map.is_balanced(3));
         assert!(SlotOwners::parse("nonsense").is_none());
         assert!(SlotOwners::parse("a h:1@2 master - 0 0 1 connected 9-99999").is_none());
-    }
-
-    #[test]
-    fn every_key_is_counted_in_its_slot() {
-        let base = WorkloadSpec { key_count: 5000, ..WorkloadSpec::standard(crate::workload::Operation::Get) };
-        let counts = keys_by_slot(&base);
-        assert_eq!(counts.iter().sum::<u64>(), 5000);
-        assert!(counts[slot::of(&key(&base, 7)).index()] > 0);
     }
 }
