@@ -4,6 +4,9 @@
 //! backslash continues, and the following lines are its output. There, `...` matches any text within a line, and a line
 //! of just `...` matches any number of lines.
 //!
+//! The README has `sh` blocks instead, without `$ `. Each command must succeed, and print the text after `# prints`, if it has that
+//! comment. A command that runs a node gets a terminal of its own there, so here it runs in the background.
+//!
 //! The session has its own network, so it can use the default ports, and its own process ids, so nothing outlives it.
 
 use crate::process::{kill_with_test, new_folder, own_binary, remove_own_settings};
@@ -22,6 +25,18 @@ struct Example {
     output: Vec<String>,
 }
 
+/// Functions for the commands of the README. `cargo run` runs the program under test.
+const README_FUNCTIONS: &str = r#"
+cargo() { [[ $1 == run && $2 == --release && ${3:---} == -- ]] && larder "${@:4}"; }
+in_terminal() { local log; log=$(mktemp terminal-XXXX); ({ "$@"; echo "exited with $?"; } > "$log" 2>&1 &); }
+wait_for_terminals() {
+    for log in $(compgen -G 'terminal-*'); do
+        until grep -q 'Ready to accept\|^exited' "$log"; do sleep 0.1; done
+        grep -q 'Ready to accept' "$log" || cat "$log"
+    done
+}
+"#;
+
 /// Runs a page, given by its path from the root of the repository.
 ///
 /// # Panics
@@ -29,9 +44,21 @@ struct Example {
 /// If an output differs, or the page takes more than five minutes.
 #[track_caller]
 pub fn check_page(page: &str) {
+    check_pages(&[page]);
+}
+
+/// Like [`check_page`], for several pages that a reader follows in one folder and one shell.
+#[track_caller]
+pub fn check_pages(pages: &[&str]) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let examples = examples(&fs::read_to_string(root.join(page)).expect("the page exists"));
-    assert!(!examples.is_empty(), "{page} has no session");
+    let mut examples = Vec::new();
+    for page in pages {
+        let text = fs::read_to_string(root.join(page)).expect("the page exists");
+        let found = if *page == "README.md" { readme_examples(&text) } else { console_examples(&text) };
+        assert!(!found.is_empty(), "{page} has no session");
+        examples.extend(found);
+    }
+    let page = pages.join(", ");
     let folder = new_folder();
     let printed = run(&examples, &root, &folder);
     fs::remove_dir_all(&folder).expect("the session has ended");
@@ -45,7 +72,7 @@ pub fn check_page(page: &str) {
     }
 }
 
-fn examples(page: &str) -> Vec<Example> {
+fn console_examples(page: &str) -> Vec<Example> {
     let mut examples: Vec<Example> = Vec::new();
     for line in page.split("```").filter_map(|block| block.strip_prefix("console\n")).flat_map(str::lines) {
         match (line.strip_prefix("$ "), examples.last_mut()) {
@@ -53,6 +80,24 @@ fn examples(page: &str) -> Vec<Example> {
             (None, Some(last)) if last.command.ends_with('\\') => last.command += &format!("\n{line}"),
             (None, Some(last)) => last.output.push(line.to_owned()),
             (None, None) => panic!("a session starts with `{line}` instead of a command"),
+        }
+    }
+    examples
+}
+
+fn readme_examples(page: &str) -> Vec<Example> {
+    let mut examples = Vec::new();
+    for block in page.split("```").filter_map(|block| block.strip_prefix("sh\n")) {
+        for line in block.replace("\\\n", "").lines() {
+            let (command, comment) = line.split_once(" # ").unwrap_or((line, ""));
+            let example = if command.starts_with("cargo run") && !command.contains(" demo ") {
+                Example { command: format!("in_terminal {command}"), output: Vec::new() }
+            } else {
+                let output = comment.strip_prefix("prints ").unwrap_or("...");
+                let command = format!("wait_for_terminals; {command} && echo succeeded");
+                Example { command, output: vec![output.to_owned(), "succeeded".to_owned()] }
+            };
+            examples.push(example);
         }
     }
     examples
@@ -78,6 +123,7 @@ fn run(examples: &[Example], root: &Path, folder: &Path) -> String {
         root.display()
     );
     script += &format!("cp -r '{0}'/cluster-configs .; cp '{0}'/examples/crowd.sh examples\n", root.display());
+    script += README_FUNCTIONS;
     for Example { command, .. } in examples {
         script += &format!("{command}\n{}printf '{SEPARATOR}'\n", wait_for_node(command).unwrap_or_default());
     }

@@ -3,7 +3,7 @@
 
 use larder_tests::Node;
 use larder_tests::concurrency::{TestLoad, TestPermit};
-use larder_tests::manual::check_page;
+use larder_tests::manual::{check_page, check_pages};
 
 /// A test for each page.
 macro_rules! pages {
@@ -24,8 +24,6 @@ macro_rules! pages {
 }
 
 pages! {
-    stop_a_stampede: "docs/start/stampede.md",
-    read_through_from_a_database: "docs/start/read-through.md",
     grow_a_cluster_and_kill_a_node: "docs/start/cluster.md",
     run_two_sites: "docs/start/sites.md",
     cache_missing_keys: "docs/guides/missing-keys.md",
@@ -33,16 +31,30 @@ pages! {
     cache_commands: "docs/reference/cache-commands.md",
 }
 
-const REDIS_PAGE: &str = "docs/start/import.md";
+/// What a newcomer does first. The files that one page leaves must not disturb the next.
+const FIRST_PAGES: &[&str] =
+    &["README.md", "docs/start/stampede.md", "docs/start/import.md", "docs/start/read-through.md"];
 
 #[test]
 #[cfg_attr(
-    any(missing = "namespaces", missing = "ip", missing = "redis-cli", missing = "redis-server"),
-    ignore = "needs namespaces, ip, redis-cli and redis-server"
+    any(missing = "namespaces", missing = "ip", missing = "redis-cli", missing = "redis-server", missing = "sqlite3"),
+    ignore = "needs namespaces, ip, redis-cli, redis-server and sqlite3"
 )]
-fn import_advise_and_apply() {
+fn the_readme_and_the_first_tutorials_work_in_one_folder() {
     let _permit = TestPermit::acquire(TestLoad::Waiting);
-    check_page(REDIS_PAGE);
+    check_pages(FIRST_PAGES);
+}
+
+#[test]
+fn the_flags_in_the_table_of_the_readme_are_in_its_commands() {
+    let readme = include_str!("../../../README.md");
+    let commands: String = readme.split("```").filter_map(|block| block.strip_prefix("sh\n")).collect();
+    let rows = readme.lines().filter(|line| line.starts_with('|'));
+    let flags: Vec<&str> = rows.flat_map(|row| row.split('`')).filter(|code| code.starts_with("--")).collect();
+    assert!(flags.len() >= 5, "{flags:?}");
+    for flag in flags {
+        assert!(commands.contains(flag), "no command has {flag}");
+    }
 }
 
 /// The pages that start PostgreSQL.
@@ -66,7 +78,7 @@ fn every_session_is_run() {
         let has_session = std::fs::read_to_string(file.path()).is_ok_and(|text| text.contains("```console"));
         assert!(
             !has_session
-                || PAGES.iter().chain(POSTGRES_PAGES).chain([&REDIS_PAGE]).any(|page| file.path().ends_with(page)),
+                || PAGES.iter().chain(POSTGRES_PAGES).chain(FIRST_PAGES).any(|page| file.path().ends_with(page)),
             "{file:?} has no test"
         );
     }
