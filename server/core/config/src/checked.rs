@@ -272,7 +272,15 @@ pub fn notices(raw: &RawConfig, values: &SettingValues, machine: &HostResources)
         .chain(unlikely_memory_limit(raw, values, machine))
         .chain(missing_databases(raw, values))
         .chain(rules_without_keys(raw, values))
+        .chain(replaced_rules(raw))
         .collect()
+}
+
+/// A notice if rules of one source hide those of another. Only rules of the same source add up.
+fn replaced_rules(raw: &RawConfig) -> Option<String> {
+    let winner = raw.source_of(known("rule"))?;
+    let hidden = raw.of(known("rule")).find(|entry| entry.source.precedence() < winner.precedence())?;
+    Some(format!("{winner} replaces all rules from {}; to keep both, write them in one place", hidden.source))
 }
 
 /// A notice for each invalid value that [`check`] skips.

@@ -448,7 +448,10 @@ mod tests {
         assert_eq!(lines(run(&parts.map(|part| ["--rule", part]).concat(), &[])), merged);
         let conf = TempFile::new("merged.conf", &parts.map(|part| format!("rule {part}\n")).concat());
         assert_eq!(lines(run(&[conf.path()], &[])), merged);
-        assert_eq!(lines(run(&[conf.path(), "--rule", "a: ttl-jitter 5%"], &[])), ["a: ttl-jitter 5%"]);
+        assert!(run(&[conf.path()], &[]).notices.is_empty());
+        let overridden = run(&[conf.path(), "--rule", "a: ttl-jitter 5%"], &[]);
+        assert!(overridden.notices[0].starts_with("--rule replaces all rules from "), "{:?}", overridden.notices);
+        assert_eq!(lines(overridden), ["a: ttl-jitter 5%"]);
         assert!(refused(&["--rule", "a: lease on", "--rule", "a: leas off"]).contains("no field 'leas'"));
     }
 
