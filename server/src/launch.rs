@@ -55,9 +55,13 @@ const ERROR_WRITE_MAX: Duration = Duration::from_secs(1);
 pub fn run(args: impl Iterator<Item = OsString>, env: impl Iterator<Item = (OsString, OsString)>) -> ExitCode {
     match larder_config::read_with(SUBCOMMANDS, arguments::take(args), env) {
         Ok(Invocation::Print(printed)) => {
-            // The reader may close the pipe early, as `head` does.
-            let _ = io::stdout().write_all(printed.text(io::stdout().is_terminal()).as_bytes());
-            ExitCode::SUCCESS
+            match io::stdout().write_all(printed.text(io::stdout().is_terminal()).as_bytes()) {
+                // The reader may close the pipe early, as `head` does.
+                Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+                    fail(format!("cannot write the output: {error}"))
+                }
+                _ => ExitCode::SUCCESS,
+            }
         }
         Ok(Invocation::Subcommand(call, config)) => {
             (call.row.run)(&call.matches, &config).map_or_else(fail, |()| ExitCode::SUCCESS)

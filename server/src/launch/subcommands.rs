@@ -75,6 +75,7 @@ mod tests {
             assert!(read(line).is_err(), "{line}");
         }
         assert!(read("larder config explain user --user app on nopass").is_ok());
+        assert!(read("larder --json top").unwrap_err().contains("unexpected argument '--json'"));
         assert!(read("larder import a b --port 1").unwrap_err().contains("larder import has no settings"));
     }
 

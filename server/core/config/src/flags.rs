@@ -43,7 +43,7 @@ pub struct CommandLine {
 pub fn read(subcommands: &'static [Subcommand], args: Vec<OsString>) -> CommandLine {
     let command = command(subcommands);
     let mut parsed = ParsedSource::default();
-    let mut args = join_flag_args(&command, args.into_iter(), &mut parsed);
+    let mut args = join_flag_args(&command, args, &mut parsed);
     if let Some(error) = unknown_command(&command, &args) {
         parsed.errors.push(error);
         return CommandLine { action: CliAction::Run, file: None, settings: parsed };

@@ -18,12 +18,9 @@ const OWN_FLAGS: &[&str] = &["help", "version"];
 
 /// Turns the flag of each setting into one argument `--name=value`, where the value contains all arguments of the flag.
 /// Removes flags that are not settings, and reports them.
-pub(crate) fn join_flag_args(
-    program: &Command,
-    args: impl Iterator<Item = OsString>,
-    parsed: &mut ParsedSource,
-) -> Vec<OsString> {
-    let mut args = args.peekable();
+pub(crate) fn join_flag_args(program: &Command, args: Vec<OsString>, parsed: &mut ParsedSource) -> Vec<OsString> {
+    let has_command = args.iter().skip(1).any(|word| program.find_subcommand(word).is_some());
+    let mut args = args.into_iter().peekable();
     let mut out: Vec<OsString> = args.next().into_iter().collect();
     args.next_if(is_redis_server);
     while let Some(arg) = args.next() {
@@ -47,7 +44,7 @@ pub(crate) fn join_flag_args(
                 Ok(value) => out.push(flag_of(id, &value)),
                 Err(error) => parsed.errors.push(error),
             }
-        } else if OWN_FLAGS.contains(&name) || !commands.is_empty() && has_flag(program, name) {
+        } else if OWN_FLAGS.contains(&name) || has_command && has_flag(program, name) {
             out.push(arg);
         } else {
             while args.next_if(is_value).is_some() {}
