@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 pub const UP: Subcommand = Subcommand {
     flags: || {
-        let about = "Run all nodes of a directory as child processes with a common log, and stop them together";
+        let about = "Run all nodes of a directory as child processes with one log, and stop them together";
         let folder = Arg::new("folder").value_name("FOLDER").required(true).value_parser(clap::value_parser!(OsString));
         let help = "A directory with a configuration file per node, such as cluster-configs/six";
         subcommand::command("up", about).arg(folder.value_hint(ValueHint::DirPath).help(help))
