@@ -31,13 +31,17 @@ pub fn check(variables: &[(SettingId, String)], raw: &RawConfig, config: &Config
 
 #[cfg(test)]
 mod tests {
+    use crate::subcommand::{self, SettingsUse, Subcommand};
     use crate::table::{SETTINGS, Setting};
-    use crate::{ConfigErrors, Invocation, NodeConfig, read};
+    use crate::{ConfigErrors, Invocation, NodeConfig, read_with};
     use std::ffi::OsString;
+
+    const HEALTH: Subcommand =
+        Subcommand { flags: || subcommand::command("health", ""), settings: SettingsUse::Read, run: |_, _| Ok(()) };
 
     fn start(args: &str, variable: &str, value: &str) -> Result<Invocation, ConfigErrors> {
         let args = std::iter::once("larder").chain(args.split_whitespace()).map(OsString::from);
-        read(args, std::iter::once((variable.into(), value.into())))
+        read_with(&[HEALTH], args, std::iter::once((variable.into(), value.into())))
     }
 
     fn node(args: &str, variable: &str, value: &str) -> NodeConfig {
