@@ -34,6 +34,7 @@ pub const OPENSSL: Program = on_path("openssl");
 pub const PRLIMIT: Program = on_path("prlimit");
 pub const SCRIPT: Program = on_path("script");
 pub const IP: Program = on_path("ip");
+pub const FIND: Program = on_path("find");
 pub const MINIO: Program = named_by("minio", "LARDER_TEST_MINIO");
 /// The JSON file of Grafana dashboard 763.
 pub const GRAFANA_DASHBOARD: Program = named_by("grafana-dashboard", "LARDER_TEST_GRAFANA");
@@ -54,6 +55,7 @@ pub const ALL: &[Program] = &[
     PRLIMIT,
     SCRIPT,
     IP,
+    FIND,
     MINIO,
     GRAFANA_DASHBOARD,
 ];

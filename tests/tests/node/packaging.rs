@@ -41,12 +41,14 @@ fn configure(prepare: impl FnOnce(&Path, &Path)) -> Vec<String> {
 }
 
 #[test]
+#[cfg_attr(missing = "find", ignore = "needs find")]
 fn an_installation_gives_the_service_its_settings_before_their_folder() {
     let changed = configure(|settings, _| fs::write(settings, "").unwrap());
     assert_eq!(changed, ["/var/lib/larder", "/var/log/larder", "/etc/larder/larder.conf", "/etc/larder"]);
 }
 
 #[test]
+#[cfg_attr(missing = "find", ignore = "needs find")]
 fn an_upgrade_follows_no_link() {
     let folders = ["/var/lib/larder", "/var/log/larder", "/etc/larder"];
     assert_eq!(configure(|settings, other| symlink(other, settings).unwrap()), folders);
