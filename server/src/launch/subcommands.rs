@@ -48,7 +48,7 @@ mod tests {
     fn the_flags_are_valid_and_the_help_is_short() {
         program_flags(SUBCOMMANDS).debug_assert();
         assert!(printed("larder -h").lines().count() <= 30);
-        assert_eq!(printed("larder cluster help"), printed("larder cluster --help"));
+        assert_eq!(printed("larder origins help"), printed("larder origins --help"));
         assert!(printed("larder rdb").contains("check"));
         assert!(read("larder rdb check").unwrap_err().contains("<FILE>"));
     }
