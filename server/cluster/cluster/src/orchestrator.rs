@@ -289,7 +289,7 @@ impl Orchestrator {
     /// Requests a failover to this replica. The primary hands over first. A `forced` failover only waits until the
     /// lease of the primary has expired, and accepts that the replica may lack writes.
     ///
-    /// A primary that is about to stop names itself to ask for [other shards](vacating) in place of a replica.
+    /// A primary that is about to stop names itself to ask for other shards (`vacating.rs`) in place of a replica.
     ///
     /// # Errors
     ///
