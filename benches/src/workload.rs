@@ -211,7 +211,7 @@ impl WorkloadSpec {
     fn check_operation(&self) -> Result<(), BenchError> {
         match self.operation {
             Operation::Mset { .. } if self.protocol == Protocol::Memcache => {
-                usage_error("memcached has no command that sets many keys; use set with --pipeline".into())
+                usage_error("memcached has no command that sets many keys; use pipelines of set".into())
             }
             Operation::Exec { .. } if self.protocol == Protocol::Memcache => {
                 usage_error("memcached has no transactions".into())

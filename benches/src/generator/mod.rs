@@ -150,7 +150,7 @@ fn check(plan: &LoadPlan) -> Result<(), BenchError> {
     plan.workload.check()?;
     let usage_error = |text: String| Err(BenchError::Usage(text));
     if plan.depth == 0 {
-        return usage_error("--pipeline is 0; it must be at least 1".into());
+        return usage_error("the depth of the pipeline is 0; it must be at least 1".into());
     }
     if plan.threads == 0 || plan.connections < plan.threads {
         let LoadPlan { threads, connections, .. } = plan;
