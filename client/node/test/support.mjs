@@ -7,6 +7,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { after } from "node:test";
 import timers, { setTimeout as sleep } from "node:timers/promises";
 import { Cluster, Redis } from "ioredis";
 import { createClient, createCluster } from "redis";
@@ -22,6 +23,14 @@ timers.setTimeout = (ms, value, options) => sleep(ms, value, { ref: ms < PATIENC
 const cleanUps = [];
 process.on("exit", () => cleanUps.forEach((cleanUp) => cleanUp()));
 for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => process.exit(1));
+
+// A socket or timer that outlives its test fails the run, which would otherwise never end.
+after(() => {
+  setTimeout(() => {
+    console.error("all tests have ended, and these keep the process alive:", process.getActiveResourcesInfo());
+    process.exit(1);
+  }, PATIENCE_MS).unref();
+});
 
 export async function until(holds) {
   const deadline = performance.now() + PATIENCE_MS;
