@@ -52,10 +52,21 @@ interface NodeRedis extends Connectable {
   _keyPrefix?: string | Buffer;
   options: { socket?: object };
   slots?: { master: { address: string } }[];
-  masters?: { address: string; client?: NodeRedis }[];
+  masters?: ClusterNode[];
+  replicas?: ClusterNode[];
   _slots?: { rediscover(startWith: NodeRedis | undefined, excluded: Set<string>): Promise<void> };
   nodeClient(node: unknown): unknown;
+  off(event: string, listener: () => void): this;
+  destroy(): void;
   unref(): void;
+}
+
+/** A node in a cluster of node-redis. */
+interface ClusterNode {
+  address: string;
+  client?: NodeRedis;
+  /** Set until the client is first ready. */
+  connectPromise?: Promise<unknown>;
 }
 
 /** A connection of the cache's own. It neither reconnects nor keeps the process alive, and closes when it is idle. */
@@ -170,6 +181,10 @@ function nodeRedis(client: NodeRedis): Driver {
   // Unlike the other clients, a cluster gives up if no node answers its first `connect`.
   let isStarting = client.masters?.length === 0;
   if (isStarting) client.on("disconnect", () => (isStarting = false));
+  if (client.masters) {
+    // All caches on a client share one listener.
+    for (const event of ["node-connect", "node-error"]) client.off(event, closeLateConnections).on(event, closeLateConnections);
+  }
   return {
     connect: client.masters && connect,
     keyPrefix: client._keyPrefix,
@@ -197,6 +212,21 @@ function nodeRedis(client: NodeRedis): Driver {
       if (!node.isReady && !spares.get(address)?.isOpen) spares.set(address, spare);
     },
   };
+}
+
+// A cluster of node-redis that is closed while it fetches the topology still connects to the nodes in the reply. These
+// connections would keep the process alive for good, and in an outage the cache asks for the topology all the time.
+function closeLateConnections(this: NodeRedis): void {
+  if (this.isOpen) return;
+  for (const node of [...(this.masters ?? []), ...(this.replicas ?? [])]) {
+    try {
+      // A socket that is still connecting survives this, so its own event closes it.
+      if (node.connectPromise) node.client?.destroy();
+    } catch {
+      // node-redis 5 refuses to destroy a client twice.
+      node.client?.unref();
+    }
+  }
 }
 
 function onRedirect(follow: () => Promise<unknown>) {

@@ -161,6 +161,17 @@ function suite(library) {
     });
   });
 
+  test("a process exits if it closes its cluster client while the cache fetches the topology", async (t) => {
+    const primaries = await startCluster(await Promise.all([newServer(t), newServer(t), newServer(t)]));
+    const args = ["test/shutdown.cjs", library, ...primaries.map(({ port }) => port)];
+    const child = spawn(process.execPath, args, { stdio: ["ignore", "pipe", "inherit"] });
+    t.after(() => child.kill());
+    await once(child.stdout, "data");
+    await primaries[0].kill();
+    await until(() => child.exitCode !== null);
+    equal(child.exitCode, 0);
+  });
+
   onServer("a failed deletion rejects, hides the key, and is repeated", {}, async ({ server, admin, cache }) => {
     await cache.getOrLoad("k", () => "old");
     await cache.getOrLoad("tagged", () => "old", { tags: ["t"] });
