@@ -26,7 +26,10 @@ async function main(library, ...ports) {
   while (state !== "closed") {
     let loads = 0;
     for (let n = 0; n < 30; n++) await cache.getOrLoad(`${n}`, () => ++loads);
-    if (state === "warming" && loads === 0) console.log((state = "warm"));
+    if (state === "warming" && loads === 0) {
+      state = "warm";
+      console.log("all keys are cached");
+    }
     await sleep(20);
   }
   process.exitCode = 0;
