@@ -118,6 +118,18 @@ fn node(engine: &Engine, fields: &InfoFields, out: &mut Exposition) {
         ("larder_lost_writes_total", "larder_lost_writes_total", Counter, "Writes that a former primary discarded."),
         ("larder_forwarded_commands", "larder_forwarded_commands_total", Counter, "Commands forwarded to other nodes."),
         (
+            "larder_pooled_connections",
+            "larder_pooled_connections_total",
+            Counter,
+            "Connections that seem to belong to a cluster client, and whose commands were forwarded.",
+        ),
+        (
+            "larder_cross_slot_commands",
+            "larder_cross_slot_commands_total",
+            Counter,
+            "Commands that cannot span shards, and have used several slots.",
+        ),
+        (
             "larder_clients_cut_for_output",
             "larder_clients_closed_for_output_total",
             Counter,

@@ -22,6 +22,7 @@ use std::fs::File;
 use std::future::poll_fn;
 use std::io::{self, IoSlice, Read, Seek, SeekFrom, Write};
 use std::ops::ControlFlow;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
@@ -41,8 +42,8 @@ const CHUNKS_MAX: usize = 4;
 /// Chunk size when a snapshot is sent from a file.
 const CHUNK_BYTES: usize = 256 * 1024;
 
-/// Minimum time between two sends to a replica, unless a client waits for an acknowledgement or many bytes are
-/// pending.
+/// Minimum time between two sends to a replica, unless it has readers, a client waits for an acknowledgement, or many
+/// bytes are pending.
 const SEND_PAUSE: Duration = Duration::from_millis(1);
 const SEND_PAUSE_BYTES_MAX: u64 = 64 * 1024;
 
@@ -424,6 +425,7 @@ impl ReplicaSender<'_> {
         loop {
             self.stream_grown.borrow_and_update();
             let sent = self.send_pending(number).await?;
+            let has_readers = self.engine.replication.note_sent(number);
             if reader.state.is_complete.get() && sent == 0 {
                 return Ok(());
             }
@@ -431,7 +433,7 @@ impl ReplicaSender<'_> {
                 let is_behind =
                     sent >= WRITE_BYTES || self.engine.replication.unsent_bytes(number) >= SEND_PAUSE_BYTES_MAX;
                 tokio::select! {
-                    () = pause_between_sends(is_behind) => {}
+                    () = pause_between_sends(is_behind || has_readers) => {}
                     _ = self.stream_grown.changed() => {}
                     result = reader.receive() => result?,
                 }
@@ -446,7 +448,7 @@ impl ReplicaSender<'_> {
                     }
                     // The stream has been sent up to the end of a command, so an empty line is safe here.
                     if is_in_cluster {
-                        self.send(b"\n").await?;
+                        release_if_full(self.engine, number, self.send(b"\n")).await?;
                     }
                 }
             }
@@ -461,7 +463,8 @@ impl ReplicaSender<'_> {
         let mut unsent = &mut slices[..];
         let mut total = 0;
         while !unsent.is_empty() {
-            let sending = tokio::time::timeout(self.timeout, self.write.write_vectored(unsent)).await;
+            let write = release_if_full(self.engine, number, self.write.write_vectored(unsent));
+            let sending = tokio::time::timeout(self.timeout, write).await;
             let sent = sending.map_err(|_| ReplicaError::Stalled(self.timeout))?.map_err(ReplicaError::Write)?;
             if sent == 0 {
                 return Err(ReplicaError::Closed);
@@ -474,9 +477,22 @@ impl ReplicaSender<'_> {
     }
 }
 
-/// Waits so that the next writes are sent together. If the replica is behind, only other tasks get a turn.
-async fn pause_between_sends(is_behind: bool) {
-    if is_behind {
+/// Runs a write to a replica's socket. If it has to wait, the replies to clients stop waiting for that replica.
+async fn release_if_full<T>(engine: &Engine, number: u64, write: impl Future<Output = T>) -> T {
+    let mut write = pin!(write);
+    poll_fn(|cx| {
+        let written = write.as_mut().poll(cx);
+        if written.is_pending() {
+            engine.replication.note_socket_full(number);
+        }
+        written
+    })
+    .await
+}
+
+/// Waits so that the next writes are sent together. If they are urgent, only other tasks get a turn.
+async fn pause_between_sends(is_urgent: bool) {
+    if is_urgent {
         tokio::task::yield_now().await;
     } else {
         tokio::time::sleep(SEND_PAUSE).await;

@@ -2,6 +2,7 @@
 //! it.
 
 mod connecting;
+mod inflow;
 #[cfg(all(test, not(miri)))]
 mod link_tests;
 mod lost_writes;
@@ -16,7 +17,7 @@ use larder_config::AppendSync;
 use larder_engine::Engine;
 use larder_engine::cluster::Cluster;
 use larder_engine::databases::MissingDatabase;
-use larder_engine::replication::{LinkState, ReadMisses, ReplicationGoal, Superseded};
+use larder_engine::replication::{Inflow, LinkState, ReadMisses, ReplicationGoal, Superseded};
 use larder_engine::session::{Session, SessionKind};
 use larder_link::Dialer;
 use larder_observe::spans;
@@ -231,8 +232,16 @@ async fn run_link(
     let identity = engine.cluster.replica_identity();
     let announced_epoch = identity.as_ref().map(|(_, data_epoch)| *data_epoch);
     let buffer = vec![0; READ_BYTES];
-    let mut link =
-        PrimaryLink { engine, primary: (host, port), stream, buffer, timeout, is_in_cluster, announced_epoch };
+    let mut link = PrimaryLink {
+        engine,
+        primary: (host, port),
+        stream,
+        has_announced_readers: false,
+        buffer,
+        timeout,
+        is_in_cluster,
+        announced_epoch,
+    };
     let config = engine.settings.config();
     let announced_port = config.replica_announce_port;
     let mut handshake = SyncHandshake::new(HandshakeOptions {
@@ -328,6 +337,8 @@ struct PrimaryLink<'a> {
     engine: &'a Arc<Engine>,
     primary: (&'a str, u16),
     stream: Transport,
+    /// Whether the last acknowledgement has said that clients read from this node.
+    has_announced_readers: bool,
     buffer: Vec<u8>,
     /// The setting `repl-timeout`.
     timeout: Duration,
@@ -466,15 +477,18 @@ impl PrimaryLink<'_> {
         let mut awaited_sync = 0..0;
         let mut sync_check = tokio::time::interval(SYNC_CHECK_EVERY);
         sync_check.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let (inflow, clock) = (&self.engine.replication.inflow, &self.engine.clock);
+        let reader = inflow::InflowReader::new(inflow, &self.stream);
         loop {
             tokio::select! {
-                read = self.stream.read(&mut self.buffer) => match read.map_err(FollowError::Read)? {
+                read = reader.read(&mut self.stream, &mut self.buffer) => match read.map_err(FollowError::Read)? {
                     0 => return Err(FollowError::Closed),
                     read => {
                         (last_received, silent_checks) = (Instant::now(), 0);
                         probing = None;
                         self.engine.stats.replication_input.fetch_add(read as u64, Relaxed);
                         offset = applier.apply(&self.buffer[..read])?;
+                        reader.note_applied();
                         if applier.take_ack_request() {
                             self.acknowledge(offset).await?;
                         }
@@ -493,6 +507,9 @@ impl PrimaryLink<'_> {
                     }
                 }
                 () = poll_fn(|context| misses.poll_unsent(context)) => self.acknowledge(offset).await?,
+                () = poll_fn(|context| inflow.poll_readers(context, clock.steady_ms())), if !self.has_announced_readers => {
+                    self.acknowledge(offset).await?;
+                }
                 Some(error) = outcome_of(&mut probing) => return Err(error),
                 _ = failover_timeout.tick() => {
                     if last_received.elapsed() > self.timeout {
@@ -524,6 +541,10 @@ impl PrimaryLink<'_> {
         let misses = self.engine.replication.read_misses.take();
         let mut words: Vec<&[u8]> = vec![b"REPLCONF", b"ACK", offset.as_bytes()];
         words.extend(synced.iter().flat_map(|synced| [&b"FACK"[..], synced.as_bytes()]));
+        self.has_announced_readers = self.engine.replication.inflow.has_readers(self.engine.clock.steady_ms());
+        if self.has_announced_readers {
+            words.extend([Inflow::READERS, b"1"]);
+        }
         words.extend(misses.iter().flat_map(|miss| [ReadMisses::OPTION, miss.as_slice()]));
         // Misses can fill the socket of a primary that hangs.
         let sent = tokio::time::timeout(self.timeout, self.send(&words)).await;

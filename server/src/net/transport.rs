@@ -1,12 +1,14 @@
 //! Connected stream sockets. The rest of the server does not depend on the kind of socket that a peer uses.
 
 use super::memcached::{MemcachedStream, Translation};
+use larder_engine::replication::UnreadProbe;
 use larder_link::Stream;
 use larder_link::tls::{TlsConnection, TlsStream};
 use larder_tls::context::ServerConfig;
 use larder_tls::session::TlsSession;
 use socket2::SockRef;
 use std::io::{self, IoSlice, Read};
+use std::mem::MaybeUninit;
 use std::net::{Shutdown, SocketAddr};
 #[cfg(unix)]
 use std::os::fd::AsRawFd;
@@ -101,6 +103,16 @@ impl Transport {
                 Transport::Tls(Box::new(TlsStream::new(TcpStream::from_std(stream)?, *connection)))
             }
         })
+    }
+
+    /// A function with which any thread can ask whether bytes have arrived. It keeps the socket open.
+    ///
+    /// # Errors
+    ///
+    /// If no file descriptor is free.
+    pub fn unread_probe(&self) -> io::Result<UnreadProbe> {
+        let socket = with_socket!(self, socket => SockRef::from(socket).try_clone()?);
+        Ok(Box::new(move || socket.peek(&mut [MaybeUninit::uninit()]).is_ok_and(|len| len > 0)))
     }
 
     /// Removes the socket from its runtime.

@@ -54,6 +54,7 @@ impl ClientListeners {
         let others = [
             (config.tls_port, "tls-port", ClientProtocol::RedisTls),
             (config.forward_port, "forward-port", ClientProtocol::Redis),
+            (config.forward_tls_port, "forward-tls-port", ClientProtocol::RedisTls),
             (config.memcached_port, "memcached-port", ClientProtocol::Memcached),
         ];
         for (port, setting, protocol) in others.into_iter().filter(|(port, ..)| *port > 0) {

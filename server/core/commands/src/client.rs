@@ -193,13 +193,11 @@ const MAINT_NOTIFICATIONS: Command = Command {
     ..OWN_CONNECTION
 };
 
-/// The kinds of address that a client may request for `MOVING` notifications. Each node has one address, so all kinds
-/// except `none` are equivalent.
+/// The kinds of address that a client may request for `MOVING` notifications. These never name one.
 const ENDPOINT_TYPES: [&str; 5] = ["internal-ip", "internal-fqdn", "external-ip", "external-fqdn", "none"];
 
 fn maint_notifications(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let is_on = on_or_off(args)?;
-    let mut wants_no_endpoint = false;
     if args.take("MOVING-ENDPOINT-TYPE") {
         let word = args.word()?;
         if !ENDPOINT_TYPES.iter().any(|name| word.eq_ignore_ascii_case(name.as_bytes())) {
@@ -208,7 +206,6 @@ fn maint_notifications(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
                 ENDPOINT_TYPES.join(", ")
             )));
         }
-        wants_no_endpoint = word.eq_ignore_ascii_case(b"none");
     }
     args.expect_end()?;
     let client = &cx.session.client;
@@ -216,7 +213,6 @@ fn maint_notifications(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         return Err(ErrorReply::text("ERR CLIENT MAINT_NOTIFICATIONS needs RESP3: send HELLO 3 first"));
     }
     client.maintenance.store(is_on, Relaxed);
-    client.wants_no_endpoint.store(wants_no_endpoint, Relaxed);
     cx.reply.ok();
     REPLIED
 }

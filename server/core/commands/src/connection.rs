@@ -161,8 +161,9 @@ fn switch_protocol(cx: &mut Ctx<'_>, protocol: u8) {
 /// Replies with information about the server, in the protocol version that was just selected.
 fn reply_server_info(cx: &mut Ctx<'_>) {
     let (protocol, id) = (cx.reply.protocol(), cx.session.client.id);
-    let mode = cx.engine.cluster.mode();
-    let role = if cx.engine.store.is_replica() { "replica" } else { "master" };
+    let shows_node = !cx.session.is_on_forward_port(cx.engine);
+    let mode = if shows_node && cx.engine.cluster.is_on() { "cluster" } else { "standalone" };
+    let role = if shows_node && cx.engine.store.is_replica() { "replica" } else { "master" };
     let reply = &mut *cx.reply;
     reply.map(7);
     reply.text("server");

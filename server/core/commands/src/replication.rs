@@ -4,7 +4,7 @@ use crate::*;
 use larder_base::number::parse_i64;
 use larder_engine::Engine;
 use larder_engine::feature::NodeEvent;
-use larder_engine::replication::{FailoverOptions, ReadMisses, ReplicaHandshake, SyncRequest, role};
+use larder_engine::replication::{FailoverOptions, Inflow, ReadMisses, ReplicaHandshake, ShownRole, SyncRequest, role};
 use larder_engine::session::SessionKind;
 use larder_operations::{failover, roles, shard_role};
 use larder_request::words::RequestWords;
@@ -26,7 +26,8 @@ const ROLE: Command = Command {
 };
 
 fn role_command(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
-    role(&cx.engine.replication, cx.reply);
+    let shown = if cx.session.is_on_forward_port(cx.engine) { ShownRole::LonePrimary } else { ShownRole::Actual };
+    role(&cx.engine.replication, shown, cx.reply);
     REPLIED
 }
 
@@ -254,6 +255,8 @@ fn replconf(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
                     let has_file = words.len() > at + 3 && words.get(at + 2).eq_ignore_ascii_case(b"fack");
                     let synced = || parse_i64(words.get(at + 3)).and_then(|synced| u64::try_from(synced).ok());
                     cx.engine.replication.record_replica_sync(number, has_file.then(|| synced().unwrap_or(0)));
+                    let has_readers = (at..words.len()).step_by(2).any(|at| words.get(at) == Inflow::READERS);
+                    cx.engine.replication.record_readers(number, has_readers);
                     cx.engine.replication.record_ack(number, offset);
                     cx.session.link.has_acked = true;
                 }

@@ -122,10 +122,13 @@ fn unreachable_node(raw: &RawConfig, values: &SettingValues) -> Option<ConfigErr
     Some(ConfigError { hint: None, ..ConfigError::invalid_value(entry, why) })
 }
 
-/// The error that the nodes of a cluster could not reach each other, or would replicate without TLS unnoticed.
+/// The error that a port lacks TLS, so that the nodes of a cluster could not reach each other, or would replicate without it.
 fn cluster_with_tls(raw: &RawConfig, values: &SettingValues) -> Option<ConfigError> {
     let config = Config::new(values.clone());
     let (name, why) = match config.is_clustered() {
+        _ if config.forward_tls_port > 0 && config.tls_port == 0 => {
+            ("forward-tls-port", "it uses the certificates of tls-port; set that too")
+        }
         true if config.tls_cluster && config.tls_port == 0 => {
             ("tls-cluster", "other nodes need a TLS port; set tls-port")
         }

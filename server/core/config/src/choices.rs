@@ -230,6 +230,16 @@ named_variants! {
 }
 
 named_variants! {
+    /// What to do with commands that cannot span shards, and have keys in several slots.
+    pub enum CrossSlot {
+        /// Run them if one shard has all keys.
+        Allow = "allow",
+        /// Reply with `CROSSSLOT`.
+        Refuse = "refuse",
+    }
+}
+
+named_variants! {
     /// Which versions of RDB files are read.
     pub enum RdbVersionCheck {
         /// Those that are known.

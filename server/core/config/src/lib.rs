@@ -38,8 +38,8 @@ pub mod value;
 
 pub use checked::Config;
 pub use choices::{
-    Access, AppendSync, ChannelDefault, Durability, EvictionPolicy, HandOver, LogFormat, LogLevel, NamedVariants,
-    RdbVersionCheck, Routing, Supervisor,
+    Access, AppendSync, ChannelDefault, CrossSlot, Durability, EvictionPolicy, HandOver, LogFormat, LogLevel,
+    NamedVariants, RdbVersionCheck, Routing, Supervisor,
 };
 pub use connect_flags::ConnectOptions;
 pub use explain::StyledText;

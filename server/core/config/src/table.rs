@@ -4,8 +4,8 @@
 
 use super::checked::SettingValues;
 use super::choices::{
-    Access, AppendSync, ChannelDefault, Durability, EvictionPolicy, HandOver, LogFormat, LogLevel, NamedVariants,
-    OomScoreMode, RdbVersionCheck, Routing, Supervisor, SyslogFacility, TlsClientAuth, TlsUserField,
+    Access, AppendSync, ChannelDefault, CrossSlot, Durability, EvictionPolicy, HandOver, LogFormat, LogLevel,
+    NamedVariants, OomScoreMode, RdbVersionCheck, Routing, Supervisor, SyslogFacility, TlsClientAuth, TlsUserField,
 };
 use super::kind::{SettingKind, SettingUnit};
 use super::live::LiveSettings;
@@ -505,9 +505,14 @@ settings! {
     /// `forward` forwards them, and applies `DBSIZE`, `SCAN`, `FLUSHALL` and the like to all nodes. `auto` forwards
     /// them, except on connections that have sent a command that marks a cluster client, such as `CLUSTER SLOTS`.
     routing: Routing = row("cluster", "routing", choice("auto", Routing::NAMES)).inherited(),
-    /// A second port, for clients without cluster support. On it, `routing` is always `forward`, so the cluster looks
-    /// like a single server. 0 means none.
+    /// A second port, on which the cluster is one standalone server, for clients without cluster support. 0 means none.
     forward_port: u16 = cluster("forward-port", whole(0, 0, 65535)),
+    /// Like `forward-port`, with TLS. It needs `tls-port`, whose certificates it uses.
+    forward_tls_port: u16 = cluster("forward-tls-port", whole(0, 0, 65535)),
+    /// What to do if a command that cannot span shards, such as a script or a transaction, has keys in several slots.
+    /// `allow` runs it while one shard has them all. `refuse` replies `CROSSSLOT` like Redis Cluster, so that nothing
+    /// breaks when slots move.
+    cross_slot: CrossSlot = row("cluster", "cross-slot", choice("allow", CrossSlot::NAMES)).inherited(),
     /// How long to try to forward a command, for example during a failover. Then the client gets an error.
     forward_timeout: Duration =
         row("cluster", "forward-timeout", timed(SettingUnit::Millis, 5000, 1, LONG)).inherited(),

@@ -58,14 +58,14 @@ pub struct Client {
     pub no_touch: AtomicBool,
     /// Whether a replica may serve its reads (`READONLY`).
     pub reads_replica: AtomicBool,
+    /// Whether it has read keys while this node was a replica.
+    pub has_read_replica: AtomicBool,
     /// Whether a replica outside of a cluster redirects it to the primary (`CLIENT CAPA redirect`).
     pub follows_redirects: AtomicBool,
     /// Whether it forwards commands of another node's clients.
     pub is_forwarder: AtomicBool,
     /// Whether it gets maintenance notifications.
     pub maintenance: AtomicBool,
-    /// Whether notifications leave out the address to reconnect to.
-    pub wants_no_endpoint: AtomicBool,
     /// Whether its commands were forwarded to other nodes, and it has not identified itself as a cluster client since.
     pub is_forwarded: AtomicBool,
     /// Whether one of its forwarded requests must be sent again before any other leaves this node.
@@ -220,10 +220,10 @@ impl Client {
             no_evict: AtomicBool::new(false),
             no_touch: AtomicBool::new(false),
             reads_replica: AtomicBool::new(false),
+            has_read_replica: AtomicBool::new(false),
             follows_redirects: AtomicBool::new(false),
             is_forwarder: AtomicBool::new(false),
             maintenance: AtomicBool::new(false),
-            wants_no_endpoint: AtomicBool::new(false),
             is_forwarded: AtomicBool::new(false),
             has_refused_request: AtomicBool::new(false),
             subscribed: Subscribed::default(),

@@ -378,7 +378,7 @@ impl Forwarding {
         waited: impl FnOnce(&[u8], u64),
     ) -> Option<(usize, ForwardOutcome)> {
         let forwarded = self.pending.front_mut()?;
-        let shards = if forwarded.counts_shards() { request::shards(view).len() } else { 0 };
+        let shards = if forwarded.counts_shards() { view.serving_shards().len() } else { 0 };
         let outcome = forwarded.take_outcome(shards)?;
         self.bytes -= forwarded.bytes();
         self.writes -= usize::from(forwarded.write.is_some());

@@ -36,6 +36,7 @@ pub mod peer_reply;
 pub mod ports;
 pub mod pubsub;
 pub mod replication;
+pub mod routing_notices;
 pub mod row;
 pub mod saving;
 pub mod scripts;
@@ -69,6 +70,7 @@ use crate::loading::LoadingProgress;
 use crate::migration::Migrations;
 use crate::pubsub::PubSub;
 use crate::replication::Replication;
+use crate::routing_notices::RoutingNotices;
 use crate::saving::SnapshotSaver;
 use crate::stats::Stats;
 use crate::tls::NodeTls;
@@ -122,6 +124,7 @@ pub struct Engine {
     pub replication: Replication,
     /// The node's view of its cluster.
     pub cluster: Cluster,
+    pub routing_notices: RoutingNotices,
     /// Data of other primaries, with which the node answers reads of hot keys.
     pub hot_reads: Arc<HotReads>,
     /// Snapshots on disk.
@@ -238,6 +241,7 @@ impl Engine {
             stats: Stats::new(threads, (parts.commands.count)()),
             replication: Replication::default(),
             cluster: Cluster::new(parts.cluster_id, parts.clock.clone()),
+            routing_notices: RoutingNotices::default(),
             hot_reads: Arc::new(HotReads::new(parts.clock.clone())),
             saves: SnapshotSaver::new(parts.clock.clone()),
             aof: AppendOnlyFile::default(),

@@ -18,6 +18,7 @@ mod lost_writes;
 mod provenance;
 mod publish;
 mod read_misses;
+mod readers;
 mod replicas;
 mod upstream;
 
@@ -31,7 +32,7 @@ pub use completeness::Completeness;
 use failover::Failover;
 pub use failover::{FailoverOptions, FailoverStep};
 pub use handshake::{ReplicaHandshake, SyncRequest};
-pub use info::{buffered_bytes, fill_info, role};
+pub use info::{ShownRole, buffered_bytes, fill_info, role};
 use larder_base::cache_line::OwnLine;
 use larder_base::hash::ProcessHasher;
 use larder_cluster::id::Id;
@@ -51,6 +52,8 @@ pub use publish::{
     take_evicted,
 };
 pub use read_misses::ReadMisses;
+use readers::Outflow;
+pub use readers::{AwaitedInflow, Inflow, UnreadProbe};
 pub use replicas::{AttachedReplica, ReplicaDropped, ReplicaInfo, ReplicaPhase};
 use replicas::{ConnectedReplica, DepartedReplica};
 use std::collections::{BTreeMap, HashMap};
@@ -69,6 +72,9 @@ const HOLD_REPLIES: u8 = 2;
 
 /// The append-only file cannot be written.
 const AOF_FAILED: u8 = 4;
+
+/// Replies wait until their writes are sent to the replicas that have readers.
+const HAS_READERS: u8 = 32;
 
 /// How often a write tries the lock of the stream before it sleeps: for a few microseconds.
 const APPEND_SPINS: usize = 100;
@@ -93,7 +99,7 @@ pub struct Replication {
     lag_max_ms: AtomicU64,
     /// Whether the threads that read the stream sleep.
     is_feed_asleep: AtomicBool,
-    /// What is left to do after a batch, as bits: `WAKE_FEED`, `HOLD_REPLIES`, `AOF_FAILED`, and those of `aof_feed`.
+    /// What is left to do after a batch, as bits: `WAKE_FEED`, `HOLD_REPLIES`, `AOF_FAILED`, `HAS_READERS`, and those of `aof_feed`.
     batch_duties: AtomicU8,
     /// The offsets up to which the stream is written to the append-only file, and synced.
     aof_written: AtomicU64,
@@ -122,6 +128,8 @@ pub struct Replication {
     generation: AtomicU64,
     pub counts: ResyncCounts,
     pub read_misses: ReadMisses,
+    pub inflow: Inflow,
+    outflow: Outflow,
     losses: Mutex<LossStats>,
     state: OwnLine<Mutex<ReplicationState>>,
     feed_wake_hook: WakeHook,
@@ -205,6 +213,8 @@ impl Default for Replication {
             generation: AtomicU64::new(0),
             counts: ResyncCounts::default(),
             read_misses: ReadMisses::default(),
+            inflow: Inflow::default(),
+            outflow: Outflow::default(),
             losses: Mutex::default(),
             state: OwnLine(Mutex::new(ReplicationState {
                 history: ReplicationHistory::new(random_id()),

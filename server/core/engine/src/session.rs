@@ -82,6 +82,8 @@ pub struct Session {
     pub polled_reads: Option<Box<PolledReads>>,
     /// Set while a read waits for a lease or a load.
     pub read_timing: Option<ReadTiming>,
+    /// Whether requests have arrived since a read on this replica last waited for the primary's stream.
+    pub has_new_input: bool,
     /// The options of `CLIENT TRACKING`, if it is on.
     pub tracking: Option<Box<TrackingOptions>>,
     /// `None` without subscriptions.
@@ -186,6 +188,7 @@ impl Session {
             joined_loads: None,
             polled_reads: None,
             read_timing: None,
+            has_new_input: false,
             tracking: None,
             subscriptions: None,
             cluster: ClusterAwareness::default(),
@@ -336,7 +339,10 @@ impl Session {
     }
 
     /// Marks the connection as one of a cluster client.
-    pub fn note_cluster_client(&mut self) {
+    pub fn note_cluster_client(&mut self, engine: &Engine) {
+        if !self.cluster.is_cluster_client {
+            engine.routing_notices.note_cluster_client(&self.client);
+        }
         self.cluster.is_cluster_client = true;
         self.client.is_forwarded.store(false, Relaxed);
     }

@@ -6,6 +6,7 @@ use crate::notifications;
 use larder_cluster::orchestrator::StopImpact;
 use larder_engine::Engine;
 use larder_engine::cluster::ANSWER_MAX;
+use larder_engine::cluster::maintenance::MOVING_SECONDS;
 use larder_engine::replication::LinkState;
 use slot_hand_over::SlotHandOver;
 use std::sync::atomic::Ordering::Relaxed;
@@ -24,7 +25,7 @@ const LINGER_MAX: Duration = Duration::from_secs(2);
 const WITHDRAWAL_MAX: Duration = Duration::from_secs(3);
 
 /// How long a stopping node waits for these clients to disconnect.
-const MOVING_MAX: Duration = Duration::from_secs(2);
+const MOVING_MAX: Duration = Duration::from_secs(MOVING_SECONDS);
 
 /// Lets other nodes take over before this one stops. That takes several seconds, so a thread that runs commands
 /// must not call this.

@@ -1,7 +1,6 @@
 //! Sends maintenance notifications. `engine/cluster/maintenance.rs` describes the messages, and decides which are due.
 
 use larder_cluster::id::Id;
-use larder_cluster::topology::NodeFacts;
 use larder_config::Routing;
 use larder_engine::Engine;
 use larder_engine::clients::Client;
@@ -18,7 +17,7 @@ pub(super) fn announce_topology(engine: &Engine, before: &ClusterView, view: &Cl
 /// Notifies clients that the node hands over its shard, of which it has been the primary since this epoch.
 pub fn announce_handover(engine: &Engine, epoch: u64) {
     if engine.cluster.maintenance.0.lock().failing_over.replace(epoch) != Some(epoch) {
-        send(engine, &failing_over(epoch));
+        send(engine, &failing_over(epoch, engine.cluster.view().shard));
     }
 }
 
@@ -42,29 +41,23 @@ fn push(engine: &Engine, client: &Client, message: &[u8]) {
     engine.enforce_output_limit(output_max, client, client.push(message));
 }
 
-/// Asks clients that do not know the cluster to connect to other nodes, as this one is stopping. Returns how many
-/// there are.
+/// Asks clients that do not know the cluster to connect again, as this node is stopping. Returns how many there are.
 pub fn announce_departure(engine: &Engine) -> usize {
     let view = engine.cluster.view();
     let peers = engine.cluster.peers();
     let is_online = |id: &Id| peers.get(id).is_none_or(|peer| peer.health == Health::Online);
-    let others = view.topology.nodes().iter().filter(|(id, node)| node.shard.is_some() && **id != view.me);
-    let others: Vec<&NodeFacts> = others.filter(|(id, _)| is_online(id)).map(|(_, node)| &node.facts).collect();
-    let clients = engine.clients.all();
-    let plain: Vec<_> = clients.iter().filter(|client| is_asked_to_leave(engine, client)).collect();
-    if others.is_empty() {
+    if !view.topology.nodes().iter().any(|(id, node)| node.shard.is_some() && *id != view.me && is_online(id)) {
         return 0;
     }
-    for (at, client) in plain.iter().enumerate() {
-        let other = others[at % others.len()];
-        let address = Some((other.address.host.as_str(), other.client_port(client.uses_tls())))
-            .filter(|_| !client.wants_no_endpoint.load(Relaxed));
-        push(engine, client, &moving(view.topology.epoch(), address));
+    let mut clients = engine.clients.all();
+    clients.retain(|client| is_asked_to_leave(engine, client));
+    for client in &clients {
+        push(engine, client, &moving(view.topology.epoch()));
     }
-    plain.len()
+    clients.len()
 }
 
-/// Whether a client reconnects elsewhere when asked to. Cluster clients stay until the topology redirects them.
+/// Whether a client reconnects when asked to. Cluster clients stay until the topology redirects them.
 pub(super) fn is_asked_to_leave(engine: &Engine, client: &Client) -> bool {
     let is_plain = || engine.cluster.routing(client.local.port()) == Routing::Forward;
     wants_notifications(client) && (client.is_forwarded.load(Relaxed) || is_plain())

@@ -23,7 +23,8 @@ pub fn apply(engine: &Engine) {
     engine.events.set(live.notify_keyspace_events());
     engine.refresh_change_notes();
     engine.replication.apply_settings(&engine.settings, &engine.store);
-    engine.cluster.set_routing(live.routing(), live.forward_port(), live.forward_timeout());
+    engine.cluster.set_routing(live.routing(), live.forward_timeout());
+    engine.cluster.set_forward_ports(live.forward_port(), live.forward_tls_port());
     users::apply_requirepass(engine);
     engine.set_admission(ConnectionPolicy {
         clients_max: live.maxclients() as usize,

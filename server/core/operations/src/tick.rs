@@ -3,7 +3,9 @@
 use crate::{aof, compression, room, saving, soft_expiry, tracking};
 use larder_base::ticks;
 use larder_engine::Engine;
+use larder_engine::clients::Client;
 use larder_observe::process;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// How long a client may take for the handshake.
@@ -29,12 +31,23 @@ pub fn run(engine: &Engine, now_ms: u64, second: Option<u64>) {
         }
         engine.store.estimate_saved_time(engine.store.context(now_ms));
         close_idle_connections(engine, now_ms);
+        if engine.store.is_replica() {
+            note_idle_readers(engine);
+        }
         if engine.settings.tls_port() > 0 {
             close_unfinished_handshakes(engine, now_ms);
         }
         saving::save_if_due(engine, now_ms);
         aof::rewrite_if_due(engine);
         engine.replication.tick(&engine.settings, &engine.barrier, &engine.store, second);
+    }
+}
+
+/// Keeps the primary sending promptly while a connection is open that may read from this replica at any time.
+fn note_idle_readers(engine: &Engine) {
+    let is_reader = |client: &Arc<Client>| client.reads_replica.load(Relaxed) || client.has_read_replica.load(Relaxed);
+    if engine.clients.all().iter().any(is_reader) {
+        engine.replication.inflow.note_reader(engine.clock.steady_ms());
     }
 }
 

@@ -45,6 +45,9 @@ pub fn install(engine: &Engine, view: ClusterView) {
     }
     redirect_waiting_clients(engine, &view);
     notifications::announce_topology(engine, &before, &view);
+    if before.topology.shards().len() == 1 && view.topology.shards().len() > 1 {
+        engine.routing_notices.warn_before_growth();
+    }
     if before.topology.rules() != view.topology.rules() {
         engine.rules.set_cluster_rules(view.topology.rules());
         rules::apply(engine);

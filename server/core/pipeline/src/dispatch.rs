@@ -570,6 +570,7 @@ impl Call<'_> {
             is_read,
             is_cluster_wide,
             disk: DiskWait::None,
+            sent: 0,
             until_ms: 0,
         };
         if !replication.may_send(&hold) {

@@ -120,7 +120,8 @@ impl NodeConnection {
 
     /// Whether the node says that it runs without cluster support.
     pub fn is_standalone(&mut self) -> bool {
-        self.info(&["INFO", "cluster"]).is_ok_and(|info| info.is("cluster_enabled", "0"))
+        self.info(&["INFO", "cluster"])
+            .is_ok_and(|info| info.get("cluster_enabled").is_some() && !info.is_of_cluster_node())
     }
 
     /// The nodes of the cluster, as this one sees them.

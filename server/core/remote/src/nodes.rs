@@ -34,7 +34,7 @@ impl Nodes {
     }
 
     pub fn is_cluster(&self) -> bool {
-        self.info.is("cluster_enabled", "1")
+        self.info.is_of_cluster_node()
     }
 
     /// The connection to a node, which is opened if needed.

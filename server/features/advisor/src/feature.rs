@@ -3,6 +3,7 @@
 use crate::evidence::{Evidence, GroupEvidence, NODE_READS, RuleEvidence};
 use crate::findings::{self, Finding};
 use crate::proposal::quoted;
+use larder_config::{CrossSlot, Routing};
 use larder_engine::Engine;
 use larder_engine::feature::{Feature, NodeEvent, RecordPlace};
 use larder_engine::usage_survey::FinishedSurvey;
@@ -14,6 +15,7 @@ use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 
 /// Client libraries whose callers share one connection, as they name themselves.
@@ -65,6 +67,12 @@ impl Advisor {
         let (now_ms, reads, rules) = (engine.clock.now_ms(), node_reads(engine), engine.rules.all());
         let mut evidence =
             Evidence { nodes: [engine.run_id.clone()].into(), misses: self.misses(), ..Evidence::default() };
+        if engine.settings.routing() == Routing::Auto {
+            evidence.pooled_connections = engine.routing_notices.pooled_connections.load(Relaxed);
+        }
+        if engine.settings.cross_slot() == CrossSlot::Allow {
+            evidence.cross_slot_commands = engine.routing_notices.cross_slot_commands.load(Relaxed);
+        }
         for (prefix, mut group) in engine.store.load_groups(now_ms) {
             let rule = rules.find(&group.example).map(|rule| rule.prefix.to_vec());
             let is_loaded = rule.as_ref().is_some_and(|rule| engine.rules.is_of_loader(rule));

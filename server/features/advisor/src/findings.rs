@@ -3,6 +3,7 @@
 use crate::evidence::{Evidence, NODE_READS, RuleEvidence};
 use crate::proposal::Proposal;
 use larder_base::duration;
+use larder_engine::routing_notices::{CROSS_SLOT_ADVICE, POOL_ADVICE};
 use larder_rules::key_uses::KeyUse;
 use larder_rules::lease_wait;
 use larder_store::LoadCounts;
@@ -73,8 +74,29 @@ pub fn find(evidence: &Evidence) -> Vec<Finding> {
         }
     }
     evidence.rules.iter().for_each(|(prefix, rule)| findings.extend(of_rule(prefix, rule)));
+    findings.extend(of_routing(evidence));
     findings.sort_by_key(|finding| (finding.kind != EVICTED_QUEUE, Reverse(finding.saved_ms)));
     findings.truncate(FINDINGS_MAX);
+    findings
+}
+
+/// The findings about a cluster's clients. They concern no prefix, and need a setting instead of a rule.
+fn of_routing(evidence: &Evidence) -> Vec<Finding> {
+    let finding = |kind, text| Finding { kind, prefix: Vec::new(), text, saved_ms: 0, loads: None, proposal: None };
+    let Evidence { pooled_connections, cross_slot_commands, .. } = *evidence;
+    let mut findings = Vec::new();
+    if pooled_connections > 0 {
+        let text = format!(
+            "connections of cluster clients whose commands were forwarded: {pooled_connections}. {POOL_ADVICE}."
+        );
+        findings.push(finding("forwarded pool", text));
+    }
+    if cross_slot_commands > 0 {
+        let text = format!(
+            "commands that cannot span shards, with keys in several slots: {cross_slot_commands}. {CROSS_SLOT_ADVICE}."
+        );
+        findings.push(finding("cross-slot commands", text));
+    }
     findings
 }
 

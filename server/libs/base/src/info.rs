@@ -5,6 +5,11 @@
 pub struct Info(String);
 
 impl Info {
+    /// Whether the server is a node of a cluster, also if it has answered on its `forward-port`.
+    pub fn is_of_cluster_node(&self) -> bool {
+        self.is("cluster_enabled", "1") || self.is("larder_forward_port", "1")
+    }
+
     pub fn new(text: impl Into<String>) -> Info {
         Info(text.into())
     }

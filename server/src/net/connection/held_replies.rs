@@ -119,6 +119,9 @@ impl Connection {
                     }
                     return Some(until_ms);
                 }
+                if !engine.replication.wait_until_sent(&client, hold.sent) {
+                    return Some(until_ms);
+                }
                 if needed == AcksNeeded::Disk {
                     continue;
                 }

@@ -53,6 +53,7 @@ impl Connection {
     #[inline]
     pub(super) fn note_read(&mut self) {
         self.session.leases.granted_in_read = 0;
+        self.session.has_new_input = true;
         if self.waiting_reads.is_some() || self.first_forwarded().is_some() {
             // Someone has sent a request before another one had its reply.
             self.session.leases.is_shared = true;

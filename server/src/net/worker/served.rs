@@ -599,6 +599,10 @@ impl ServedConnection {
             || session.is_blocked(now)
             || session.awaits_acks(&self.worker.engine, now)
             || session.pending.feature().is_some_and(|wait| wait.is_pending(now))
+            || session
+                .pending
+                .inflow()
+                .is_some_and(|awaited| self.worker.engine.replication.inflow.is_pending(awaited))
             || session.awaits_forwarded();
         if now >= until_ms || !held_back {
             self.wait_timer = None;

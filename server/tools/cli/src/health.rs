@@ -54,7 +54,7 @@ fn run(options: &ConnectOptions, config: &Config) -> Result<(), HealthError> {
     let mut node = Endpoint::of_flags(options, config)?.connect()?;
     node.set_timeout(TIMEOUT)?;
     node.call(&["PING"])?;
-    if node.info(&["INFO", "cluster"])?.is("cluster_enabled", "1") {
+    if node.info(&["INFO", "cluster"])?.is_of_cluster_node() {
         let cluster = node.info(&["CLUSTER", "INFO"])?;
         check_cluster(&cluster)?;
         if lacks_voters(&cluster) {

@@ -402,10 +402,8 @@ fn a_node_that_shuts_down_sends_its_clients_moving() {
         (pushes.iter().any(is_moving), format!("{pushes:?}"))
     });
     let moving = pushes.iter().find(|push| push[0].as_bytes() == Some(b"MOVING")).expect("the push has arrived");
-    let place = String::from_utf8_lossy(moving[3].as_bytes().expect("a place")).into_owned();
-    let other = (0..4).find(|node| cluster.address(*node).to_string() == place).expect("it is a node");
-    assert_ne!(other, leaving);
-    let mut there = cluster.client(other);
+    assert_eq!(moving[3], Reply::Null, "a client would stay at another address for good");
+    let mut there = cluster.client(successor);
     there.check("GET k", "v");
     there.check(&format!("GET {far}"), "w");
     drop(client);

@@ -1,7 +1,7 @@
 //! The read-only subcommands of `CLUSTER`, such as `SLOTS`, `SHARDS`, `NODES` and `INFO`.
 
 use super::slot_placement::await_moves;
-use super::{Args, Ctx, Done, ErrorReply, Outcome, REPLIED, Reply, Wait, view};
+use super::{Args, Ctx, DISABLED, Done, ErrorReply, Outcome, REPLIED, Reply, Wait, view};
 use larder_cluster::id::{Id, ShardId};
 use larder_cluster::topology::{ClusterNode, NodeEndpoint, Shard};
 use larder_engine::Engine;
@@ -81,11 +81,27 @@ const MOVE_REFUSAL_SHOWN: Duration = Duration::from_secs(60);
 /// Redis's placeholder for the IP address of a node that is known only by name.
 const UNKNOWN: &str = "";
 
+/// Libraries that have no setting for clusters. They ask each server for its topology, and take a reply for a cluster.
+const PROBING_LIBRARIES: [&[u8]; 3] = [b"rueidis", b"valkey", b"SE.Redis"];
+
+/// Notes that a client asks for the topology.
+///
+/// # Errors
+///
+/// That of a standalone server, if the reply would lead a library away from `forward-port`.
+fn begin_discovery(cx: &mut Ctx<'_>) -> Result<(), ErrorReply> {
+    if cx.session.is_on_forward_port(cx.engine) && PROBING_LIBRARIES.contains(&&cx.session.client.names().library[..]) {
+        return Err(DISABLED);
+    }
+    cx.session.note_cluster_client(cx.engine);
+    Ok(())
+}
+
 /// `CLUSTER SLOTS`.
 ///
 /// The reply is cached. Clients request it often, after a change all at once, and it may have thousands of ranges.
 pub fn slots(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
-    cx.session.note_cluster_client();
+    begin_discovery(cx)?;
     let view = view(cx)?;
     let protocol = cx.reply.protocol();
     if cx.engine.loading.is_on() {
@@ -133,7 +149,7 @@ fn write_slots(status: &ClusterStatus<'_>, reply: &mut Reply) {
 /// `CLUSTER SHARDS`. A node without a shard is listed as a shard without slots, as in Redis. Witnesses are left out, as
 /// they do not serve clients.
 pub fn shards(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
-    cx.session.note_cluster_client();
+    begin_discovery(cx)?;
     let status = ClusterStatus::new(cx)?;
     let topology = &status.view.topology;
     let spare = || topology.nodes().iter().filter(|(_, node)| node.shard.is_none() && !node.facts.is_witness);
@@ -199,7 +215,7 @@ pub fn nodes(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
     let is_assembling = cx.session.cluster.has_read_info
         && !cx.session.cluster.is_cluster_client
         && cx.session.client.names().is_empty();
-    cx.session.note_cluster_client();
+    begin_discovery(cx)?;
     let view = view(cx)?;
     if !await_moves(cx, &view) {
         return Ok(Done::Wait(Wait::RetryAt(cx.engine.clock.steady_ms() + MOVES_POLL_MS)));

@@ -10,7 +10,7 @@ use crate::field_value::TwoDecimals;
 use larder_base::version::REDIS_VERSION;
 use larder_config::Supervisor;
 use larder_engine::clients::ClientTotals;
-use larder_engine::replication;
+use larder_engine::replication::{self, ShownRole};
 use larder_observe::process::{self, CpuScope};
 use larder_store::Totals;
 use std::cell::OnceCell;
@@ -29,18 +29,25 @@ pub const INFO: Command = Command {
 fn info(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let requested: Vec<&[u8]> = args.rest().collect();
     cx.session.cluster.has_read_info |= requested.is_empty();
-    let text = info_text(cx.engine, cx.now_ms(), &requested);
-    cx.reply.verbatim(&text);
+    let mut source = InfoSource::new(cx.engine, cx.now_ms());
+    if cx.session.is_on_forward_port(cx.engine) {
+        source.forward_port = Some(cx.session.client.local.port());
+    }
+    cx.reply.verbatim(&write_sections(&source, &requested));
     REPLIED
 }
 
 /// The requested sections of `INFO`, or the default ones.
 pub fn info_text(engine: &Engine, now_ms: u64, requested: &[&[u8]]) -> String {
-    let source = InfoSource::new(engine, now_ms);
+    write_sections(&InfoSource::new(engine, now_ms), requested)
+}
+
+fn write_sections(source: &InfoSource<'_>, requested: &[&[u8]]) -> String {
+    let engine = source.engine;
     let mut fields = InfoText::default();
     let write = |sections: &[InfoSection], fields: &mut InfoText| {
         for section in sections.iter().filter(|section| is_requested(section.name, section.is_default, requested)) {
-            (section.write)(&source, fields);
+            (section.write)(source, fields);
         }
     };
     write(SECTIONS, &mut fields);
@@ -56,13 +63,19 @@ pub fn info_text(engine: &Engine, now_ms: u64, requested: &[&[u8]]) -> String {
 pub struct InfoSource<'a> {
     pub engine: &'a Engine,
     pub now_ms: u64,
+    /// The port of a client that takes the cluster for a standalone primary.
+    forward_port: Option<u16>,
     totals: OnceCell<Totals>,
     clients: OnceCell<ClientTotals>,
 }
 
 impl<'a> InfoSource<'a> {
     pub fn new(engine: &'a Engine, now_ms: u64) -> InfoSource<'a> {
-        InfoSource { engine, now_ms, totals: OnceCell::new(), clients: OnceCell::new() }
+        InfoSource { engine, now_ms, forward_port: None, totals: OnceCell::new(), clients: OnceCell::new() }
+    }
+
+    fn shows_cluster(&self) -> bool {
+        self.engine.cluster.is_on() && self.forward_port.is_none()
     }
 
     pub fn clients(&self) -> &ClientTotals {
@@ -125,7 +138,7 @@ fn server(source: &InfoSource<'_>, fields: &mut InfoText) {
     fields.put("redis_version", REDIS_VERSION);
     fields.put("larder_version", env!("CARGO_PKG_VERSION"));
     fields.put_all(&[("redis_git_sha1", "00000000"), ("redis_git_dirty", "0"), ("redis_build_id", "0")]);
-    fields.put("redis_mode", engine.cluster.mode());
+    fields.put("redis_mode", if source.shows_cluster() { "cluster" } else { "standalone" });
     fields.put("os", process::os_description());
     fields.put("arch_bits", usize::BITS);
     fields.put("monotonic_clock", "POSIX clock_gettime");
@@ -138,7 +151,7 @@ fn server(source: &InfoSource<'_>, fields: &mut InfoText) {
         if is_supervised && std::env::var_os("NOTIFY_SOCKET").is_some() { "systemd" } else { "no" },
     );
     fields.put("run_id", &engine.run_id);
-    fields.put("tcp_port", engine.ports.announced());
+    fields.put("tcp_port", source.forward_port.unwrap_or(engine.ports.announced()));
     fields.put("server_time_usec", source.now_ms * 1000);
     fields.put("uptime_in_seconds", uptime_s);
     fields.put("uptime_in_days", uptime_s / 86_400);
@@ -149,24 +162,33 @@ fn server(source: &InfoSource<'_>, fields: &mut InfoText) {
     fields.put("executable", process::executable());
     fields.put("config_file", settings::file(engine));
     fields.put("io_threads_active", u8::from(engine.workers > 1));
-    let binds = settings::text(engine, "bind");
-    let binds: Vec<String> = binds.split_whitespace().map(|address| format!("bind={address}")).collect();
-    let binds = binds.join(",");
-    if engine.plain_port() > 0 {
-        fields.put("listener0", format_args!("name=tcp,{binds},port={}", engine.ports.announced()));
-    }
-    let unix_socket = settings::text(engine, "unixsocket");
-    if !unix_socket.is_empty() {
-        fields.put("listener1", format_args!("name=unix,bind={unix_socket}"));
-    }
-    if engine.settings.tls_port() > 0 {
-        fields.put("listener2", format_args!("name=tls,{binds},port={}", engine.settings.tls_port()));
-    }
+    listeners(source, fields);
     fields.put("larder_workers", engine.workers);
     match engine.io_uring.get() {
         Some(Some(why)) => fields.put("larder_io_uring", format_args!("no, {why}")),
         Some(None) => fields.put("larder_io_uring", "yes"),
         None => {}
+    }
+}
+
+fn listeners(source: &InfoSource<'_>, fields: &mut InfoText) {
+    let engine = source.engine;
+    let binds = settings::text(engine, "bind");
+    let binds: Vec<String> = binds.split_whitespace().map(|address| format!("bind={address}")).collect();
+    let binds = binds.join(",");
+    let (port, tls_port) = match source.forward_port {
+        Some(_) => (engine.settings.forward_port(), engine.settings.forward_tls_port()),
+        None => (engine.plain_port(), engine.settings.tls_port()),
+    };
+    if port > 0 {
+        fields.put("listener0", format_args!("name=tcp,{binds},port={port}"));
+    }
+    let unix_socket = settings::text(engine, "unixsocket");
+    if !unix_socket.is_empty() && source.forward_port.is_none() {
+        fields.put("listener1", format_args!("name=unix,bind={unix_socket}"));
+    }
+    if tls_port > 0 {
+        fields.put("listener2", format_args!("name=tls,{binds},port={tls_port}"));
     }
 }
 
@@ -317,7 +339,8 @@ fn memory_ratios(usage: &MemoryUsage, fields: &mut InfoText) {
 
 fn write_replication(source: &InfoSource<'_>, fields: &mut InfoText) {
     fields.section("Replication");
-    replication::fill_info(&source.engine.replication, &source.engine.settings, &mut |name, value| {
+    let shown = if source.forward_port.is_some() { ShownRole::LonePrimary } else { ShownRole::Actual };
+    replication::fill_info(&source.engine.replication, &source.engine.settings, shown, &mut |name, value| {
         fields.put(name, value)
     });
 }
@@ -346,7 +369,10 @@ fn put_cpu(fields: &mut InfoText, names: [&str; 2], scope: CpuScope) {
 
 fn cluster(source: &InfoSource<'_>, fields: &mut InfoText) {
     fields.section("Cluster");
-    fields.put("cluster_enabled", u8::from(source.engine.cluster.is_on()));
+    fields.put("cluster_enabled", u8::from(source.shows_cluster()));
+    if source.forward_port.is_some() {
+        fields.put("larder_forward_port", 1);
+    }
 }
 
 fn keyspace(source: &InfoSource<'_>, fields: &mut InfoText) {

@@ -2,12 +2,13 @@
 //! clients then relax their timeouts and reload the topology.
 //!
 //! Cluster clients get the RESP3 pushes `SMIGRATING epoch slots`, `SMIGRATED epoch [[from to slots] ...]`,
-//! `FAILING_OVER epoch seconds` and `FAILED_OVER epoch`. The epoch is the topology's, so a client can recognize the
+//! `FAILING_OVER epoch seconds shards` and `FAILED_OVER epoch shards`. The epoch is the topology's, so a client can recognize the
 //! same message from several nodes.
 //!
 //! Clients of a port that forwards for the whole cluster (`forward-port`) get the messages of a single server instead:
-//! `MIGRATING epoch seconds` and `MIGRATED epoch`. When the node is about to stop, they get `MOVING epoch seconds
-//! host:port` and connect to that node. So do other clients whose commands were forwarded.
+//! `MIGRATING epoch seconds shards` and `MIGRATED epoch shards`. When the node is about to stop, they get `MOVING epoch
+//! seconds null`, and so do other clients whose commands were forwarded. They then connect to their own address again, which
+//! a load balancer leads to another node. The message names no address, since clients would stay there for good.
 //!
 //! Slots move a few at a time, many times a second, and clients reload the topology after each message. So time is
 //! divided into windows of two seconds. Clients get at most one message in each when migrations start, and one at its
@@ -15,6 +16,7 @@
 
 use super::view::ClusterView;
 use larder_base::number::push_integer;
+use larder_cluster::id::ShardId;
 use larder_cluster::slot_ranges::SlotRanges;
 use larder_wire::slot::Slot;
 use parking_lot::Mutex;
@@ -30,8 +32,8 @@ const WINDOW_MS: u64 = 2000;
 /// migration is complete.
 const MIGRATING_SECONDS: u64 = 30;
 
-/// How long such a client stays with the node it was sent to, in seconds, before it tries the stopped one.
-const MOVING_SECONDS: u64 = 30;
+/// How long a stopping node waits for such clients to disconnect, in seconds. They do so after half of it.
+pub const MOVING_SECONDS: u64 = 2;
 
 /// How long a planned failover takes at most, in seconds.
 const HAND_OVER_SECONDS: u64 = 2;
@@ -66,14 +68,14 @@ impl MaintenanceState {
         let moving: SlotRanges = moving.map(|(slot, _)| *slot).collect();
         if !moving.is_empty() && !std::mem::replace(&mut self.is_migrating, true) {
             self.window = now_ms / WINDOW_MS;
-            messages.push(migrating(view.topology.epoch(), &moving));
+            messages.push(migrating(view.topology.epoch(), view.shard, &moving));
         }
         let primary = |view: &ClusterView| view.own_shard().map(|shard| shard.primary);
         let is_succeeded = before.shard == view.shard && primary(before) != primary(view);
         let has_ended = self.failing_over.is_some_and(|epoch| view.own_shard().map(|shard| shard.epoch) != Some(epoch));
         if is_succeeded && before.shard.is_some() || has_ended {
             self.failing_over = None;
-            messages.push(failed_over(view.topology.epoch()));
+            messages.push(failed_over(view.topology.epoch(), view.shard));
         }
         messages
     }
@@ -104,7 +106,7 @@ impl MaintenanceState {
         }
         self.is_migrating = false;
         let epoch = if self.moved.is_empty() { view.topology.epoch() } else { self.moved_epoch };
-        Some(migrated(epoch, &std::mem::take(&mut self.moved)))
+        Some(migrated(epoch, view.shard, &std::mem::take(&mut self.moved)))
     }
 }
 
@@ -133,21 +135,24 @@ fn slots_text(slots: &SlotRanges) -> String {
     slots.to_string().replace(' ', ",")
 }
 
-fn migrating(epoch: u64, slots: &SlotRanges) -> MaintenanceMessage {
+/// Adds the node's shard, as a JSON array of names.
+fn push_shards(message: &mut Vec<u8>, shard: Option<ShardId>) {
+    push_text(message, &shard.map_or_else(|| "[]".to_owned(), |shard| format!("[\"{}\"]", shard.0)));
+}
+
+fn migrating(epoch: u64, shard: Option<ShardId>, slots: &SlotRanges) -> MaintenanceMessage {
     let mut for_cluster_clients = message_head("SMIGRATING", 3, epoch);
     push_text(&mut for_cluster_clients, &slots_text(slots));
-    let mut for_plain_clients = message_head("MIGRATING", 3, epoch);
+    let mut for_plain_clients = message_head("MIGRATING", 4, epoch);
     push_seconds(&mut for_plain_clients, MIGRATING_SECONDS);
+    push_shards(&mut for_plain_clients, shard);
     MaintenanceMessage { for_plain_clients, for_cluster_clients: [for_cluster_clients.clone(), for_cluster_clients] }
 }
 
-pub fn moving(epoch: u64, address: Option<(&str, u16)>) -> Vec<u8> {
+pub fn moving(epoch: u64) -> Vec<u8> {
     let mut message = message_head("MOVING", 4, epoch);
     push_seconds(&mut message, MOVING_SECONDS);
-    match address {
-        Some((host, port)) => push_text(&mut message, &format!("{host}:{port}")),
-        None => message.extend_from_slice(b"_\r\n"),
-    }
+    message.extend_from_slice(b"_\r\n");
     message
 }
 
@@ -155,7 +160,11 @@ fn push_seconds(message: &mut Vec<u8>, seconds: u64) {
     message.extend_from_slice(format!(":{seconds}\r\n").as_bytes());
 }
 
-fn migrated(epoch: u64, moved: &BTreeMap<(ByTls<String>, ByTls<String>), BTreeSet<Slot>>) -> MaintenanceMessage {
+fn migrated(
+    epoch: u64,
+    shard: Option<ShardId>,
+    moved: &BTreeMap<(ByTls<String>, ByTls<String>), BTreeSet<Slot>>,
+) -> MaintenanceMessage {
     let for_cluster_clients = std::array::from_fn(|kind| {
         let mut message = message_head("SMIGRATED", 3, epoch);
         message.extend_from_slice(format!("*{}\r\n", moved.len()).as_bytes());
@@ -166,16 +175,20 @@ fn migrated(epoch: u64, moved: &BTreeMap<(ByTls<String>, ByTls<String>), BTreeSe
         }
         message
     });
-    MaintenanceMessage { for_plain_clients: message_head("MIGRATED", 2, epoch), for_cluster_clients }
+    let mut for_plain_clients = message_head("MIGRATED", 3, epoch);
+    push_shards(&mut for_plain_clients, shard);
+    MaintenanceMessage { for_plain_clients, for_cluster_clients }
 }
 
-pub fn failing_over(epoch: u64) -> MaintenanceMessage {
-    let mut message = message_head("FAILING_OVER", 3, epoch);
+pub fn failing_over(epoch: u64, shard: Option<ShardId>) -> MaintenanceMessage {
+    let mut message = message_head("FAILING_OVER", 4, epoch);
     push_seconds(&mut message, HAND_OVER_SECONDS);
+    push_shards(&mut message, shard);
     MaintenanceMessage { for_plain_clients: message.clone(), for_cluster_clients: [message.clone(), message] }
 }
 
-fn failed_over(epoch: u64) -> MaintenanceMessage {
-    let message = message_head("FAILED_OVER", 2, epoch);
+fn failed_over(epoch: u64, shard: Option<ShardId>) -> MaintenanceMessage {
+    let mut message = message_head("FAILED_OVER", 3, epoch);
+    push_shards(&mut message, shard);
     MaintenanceMessage { for_plain_clients: message.clone(), for_cluster_clients: [message.clone(), message] }
 }

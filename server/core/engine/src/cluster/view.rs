@@ -64,6 +64,7 @@ pub struct Cluster {
     /// How commands for other nodes' keys are served, and the timeout for forwarding in milliseconds.
     routing: AtomicU8,
     forward_port: AtomicU16,
+    forward_tls_port: AtomicU16,
     forward_timeout_ms: AtomicU64,
     /// Until when a new primary may wait for its first lease, in microseconds since `started`.
     lease_awaited_until_us: AtomicU64,
@@ -153,6 +154,14 @@ impl ClusterView {
     /// The slots with an owner, in ascending order.
     pub fn slot_ranges(&self) -> &[SlotRange] {
         &self.slot_ranges
+    }
+
+    /// The shards that have slots, in ascending order.
+    pub fn serving_shards(&self) -> Vec<ShardId> {
+        let mut shards: Vec<ShardId> = self.slot_ranges.iter().map(|range| range.shard).collect();
+        shards.sort_unstable();
+        shards.dedup();
+        shards
     }
 
     /// The shards that serve slots, and after them those that are about to get their first ones.
@@ -254,6 +263,7 @@ impl Cluster {
             is_renouncing: AtomicBool::new(false),
             routing: AtomicU8::new(0),
             forward_port: AtomicU16::new(0),
+            forward_tls_port: AtomicU16::new(0),
             forward_timeout_ms: AtomicU64::new(0),
             lease_awaited_until_us: AtomicU64::new(0),
             registered_us: AtomicU64::new(0),
@@ -269,11 +279,6 @@ impl Cluster {
     #[inline]
     pub fn is_on(&self) -> bool {
         self.me.is_some()
-    }
-
-    /// The mode that `INFO` and `HELLO` show.
-    pub fn mode(&self) -> &'static str {
-        if self.is_on() { "cluster" } else { "standalone" }
     }
 
     pub fn me(&self) -> Option<Id> {
@@ -296,8 +301,9 @@ impl Cluster {
         }
     }
 
+    /// Whether the cluster is one server on this port: `forward-port` or `forward-tls-port`.
     pub fn is_forward_port(&self, port: u16) -> bool {
-        port != 0 && port == self.forward_port.load(Relaxed)
+        port != 0 && (port == self.forward_port.load(Relaxed) || port == self.forward_tls_port.load(Relaxed))
     }
 
     /// The timeout for forwarded commands in milliseconds: the setting `forward-timeout`.
@@ -305,9 +311,16 @@ impl Cluster {
         self.forward_timeout_ms.load(Relaxed)
     }
 
-    /// Applies these settings.
-    pub fn set_routing(&self, routing: Routing, forward_port: u16, timeout: Duration) {
-        self.forward_port.store(forward_port, Relaxed);
+    /// Applies `forward-port` and `forward-tls-port`. Outside a cluster they are ordinary ports.
+    pub fn set_forward_ports(&self, plain: u16, tls: u16) {
+        if self.is_on() {
+            self.forward_port.store(plain, Relaxed);
+            self.forward_tls_port.store(tls, Relaxed);
+        }
+    }
+
+    /// Applies `routing` and `forward-timeout`.
+    pub fn set_routing(&self, routing: Routing, timeout: Duration) {
         self.routing.store(routing.place() as u8, Relaxed);
         self.forward_timeout_ms.store(timeout.as_millis() as u64, Relaxed);
     }

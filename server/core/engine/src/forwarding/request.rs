@@ -282,13 +282,13 @@ impl ForwardedRequest {
                 view.serving_and_importing_shards().into_iter().map(PartTarget::Shard).map(ForwardedPart::due).collect()
             }
             ForwardPlan::All { .. } => {
-                shards(view).into_iter().map(PartTarget::Shard).map(ForwardedPart::due).collect()
+                view.serving_shards().into_iter().map(PartTarget::Shard).map(ForwardedPart::due).collect()
             }
             ForwardPlan::Nodes { nodes, .. } => {
                 nodes.iter().copied().map(PartTarget::Node).map(ForwardedPart::due).collect()
             }
             ForwardPlan::Scan { cursor, .. } => {
-                let shard = shards(view).get(cursor.shard).copied();
+                let shard = view.serving_shards().get(cursor.shard).copied();
                 shard.map(PartTarget::Shard).map(ForwardedPart::due).into_iter().collect()
             }
             ForwardPlan::FirstReady(_) => {
@@ -777,11 +777,3 @@ const ACCEPTED_MS: u64 = 3000;
 const CHANGING: &[u8] = b"-TRYAGAIN The cluster topology kept changing while the command ran\r\n";
 
 const UNREACHED: &[u8] = b"-CLUSTERDOWN The node that serves the slot cannot be reached\r\n";
-
-/// The shards that have slots, in ascending order.
-pub fn shards(view: &ClusterView) -> Vec<ShardId> {
-    let mut shards: Vec<ShardId> = view.slot_ranges().iter().map(|run| run.shard).collect();
-    shards.sort_unstable();
-    shards.dedup();
-    shards
-}

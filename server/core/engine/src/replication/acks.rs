@@ -118,6 +118,8 @@ pub struct HeldReply {
     pub is_cluster_wide: bool,
     /// What the append-only file must have as well.
     pub disk: DiskWait,
+    /// The offset up to which the stream must be sent to replicas with readers as well. 0 for none.
+    pub sent: u64,
     /// When to send an error instead, on the clock of `Clock::steady_ms`.
     pub until_ms: u64,
 }
@@ -272,7 +274,7 @@ impl Replication {
             AcksNeeded::Synced => self.has_no_synced_replica.load(Relaxed) || self.acked[3].load(Relaxed) >= offset,
             _ => self.is_durable(offset, held.durability),
         };
-        is_met && self.is_on_disk(held.disk) && !self.is_superseded(held)
+        is_met && self.is_on_disk(held.disk) && self.is_sent_to_readers(held.sent) && !self.is_superseded(held)
     }
 
     /// Whether the node's role has changed since the reply was held. Then its offset will never be acknowledged.

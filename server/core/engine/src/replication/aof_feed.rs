@@ -424,7 +424,10 @@ impl Replication {
         let has_flushed = duties & FLUSH_UNSYNCED != 0 && self.request_flush_sync(client);
         if let Some(held_replies) = held_replies {
             let needed = self.disk_wait_of(client, has_flushed || duties & HOLD_REPLIES != 0, confirms_earlier_writes);
-            self.hold_for_disk(needed, held_replies, reply);
+            let last_write = client.last_write_offset.load(Relaxed);
+            // That write may belong to an earlier stream with higher offsets.
+            let sent = if self.is_sent_to_readers(last_write) { 0 } else { last_write.min(self.offset()) };
+            self.hold_batch(needed, sent, held_replies, reply);
         }
         if has_flushed || duties & WAKE_FEED != 0 {
             self.wake_feed();
@@ -446,8 +449,10 @@ impl Replication {
         if self.is_on_disk(DiskWait::Written(last_write)) { DiskWait::None } else { DiskWait::Written(own_end()) }
     }
 
-    fn hold_for_disk(&self, needed: DiskWait, held_replies: &mut VecDeque<HeldReply>, reply: &Reply) {
-        if self.is_on_disk(needed) {
+    /// Holds the replies of a batch for the append-only file, and until the stream is `sent` to replicas with readers.
+    fn hold_batch(&self, needed: DiskWait, sent: u64, held_replies: &mut VecDeque<HeldReply>, reply: &Reply) {
+        let needed = if self.is_on_disk(needed) { DiskWait::None } else { needed };
+        if needed == DiskWait::None && self.is_sent_to_readers(sent) {
             return;
         }
         // Replies that wait for replicas already hold back those after them.
@@ -464,6 +469,7 @@ impl Replication {
                 is_read: false,
                 is_cluster_wide: false,
                 disk: needed,
+                sent,
                 until_ms: u64::MAX,
             });
         }

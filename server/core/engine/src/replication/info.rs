@@ -13,12 +13,25 @@ pub fn buffered_bytes(replication: &Replication) -> u64 {
     state.buffer.end() - state.buffer.start()
 }
 
+/// What a client learns about the node's part in replication.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ShownRole {
+    Actual,
+    /// A primary without replicas, on `forward-port`. The address of another node would lead the client away from there.
+    LonePrimary,
+}
+
 /// Writes all fields of `INFO replication`.
-pub fn fill_info(replication: &Replication, settings: &LiveSettings, put: &mut dyn FnMut(&str, String)) {
+pub fn fill_info(
+    replication: &Replication,
+    settings: &LiveSettings,
+    shown: ShownRole,
+    put: &mut dyn FnMut(&str, String),
+) {
     let state = replication.state.lock();
-    match &state.upstream {
-        None => put("role", "master".into()),
-        Some(upstream) => {
+    match (&state.upstream, shown) {
+        (None, _) | (_, ShownRole::LonePrimary) => put("role", "master".into()),
+        (Some(upstream), ShownRole::Actual) => {
             let is_up = upstream.link == LinkState::Connected;
             put("role", "slave".into());
             put("master_host", upstream.host.clone());
@@ -47,7 +60,10 @@ pub fn fill_info(replication: &Replication, settings: &LiveSettings, put: &mut d
             put("replica_announced", u8::from(settings.replica_announced()).to_string());
         }
     }
-    fill_replicas(&state, settings, put);
+    match shown {
+        ShownRole::Actual => fill_replicas(&state, settings, put),
+        ShownRole::LonePrimary => put("connected_slaves", "0".into()),
+    }
     put("master_failover_state", Failover::state_name(state.failover.as_ref()).into());
     put("master_replid", state.history.id.clone());
     let (before, until) = match &state.history.previous {
@@ -85,9 +101,9 @@ fn fill_replicas(state: &ReplicationState, settings: &LiveSettings, put: &mut dy
 }
 
 /// Replies to `ROLE`.
-pub fn role(replication: &Replication, reply: &mut Reply) {
+pub fn role(replication: &Replication, shown: ShownRole, reply: &mut Reply) {
     let state = replication.state.lock();
-    if let Some(upstream) = &state.upstream {
+    if let (Some(upstream), ShownRole::Actual) = (&state.upstream, shown) {
         reply.array(5);
         reply.text("slave");
         reply.bulk(upstream.host.as_bytes());
@@ -97,8 +113,12 @@ pub fn role(replication: &Replication, reply: &mut Reply) {
         reply.int(offset);
         return;
     }
-    let online: Vec<_> =
-        state.replicas.values().filter(|replica| replica.phase == ReplicaPhase::Online && !replica.is_lost).collect();
+    let mut online = Vec::new();
+    if shown == ShownRole::Actual {
+        online.extend(
+            state.replicas.values().filter(|replica| replica.phase == ReplicaPhase::Online && !replica.is_lost),
+        );
+    }
     reply.array(3);
     reply.text("master");
     reply.int(state.buffer.end() as i64);

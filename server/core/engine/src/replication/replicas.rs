@@ -65,6 +65,10 @@ pub(super) struct ConnectedReplica {
     /// The offset up to which its append-only file is synced, if it has one.
     pub aof_synced: Option<u64>,
     pub acked_at: Instant,
+    /// Whether clients read from it.
+    pub has_readers: bool,
+    /// The offset up to which its socket has the stream, while replies wait for that.
+    pub sent: Option<u64>,
     /// Since when it has exceeded the soft limit of `client-output-buffer-limit`.
     slow_since: Option<Instant>,
     /// Whether it was cut off, so that nothing is kept for it.
@@ -123,6 +127,8 @@ impl ReplicationState {
             acked: 0,
             aof_synced: None,
             acked_at: now,
+            has_readers: false,
+            sent: None,
             slow_since: None,
             is_lost: false,
         };
@@ -282,6 +288,7 @@ impl Replication {
         }
         state.no_replicas_since = state.replicas.is_empty().then(Instant::now);
         state.trim_backlog();
+        self.update_outflow(&state);
         self.update_acked(&mut state);
     }
 

@@ -4,7 +4,7 @@ use crate::blocking::BlockedCommand;
 use crate::cache::GuardScan;
 use crate::cluster::RequestTicket;
 use crate::migration::PendingMigration;
-use crate::replication::AwaitedAcks;
+use crate::replication::{AwaitedAcks, AwaitedInflow};
 use larder_store::snapshot::EarlyCapture;
 use std::any::Any;
 use std::sync::Arc;
@@ -43,6 +43,8 @@ pending! {
     Blocked(Arc<BlockedCommand>): blocked, take_blocked;
     /// Acknowledgements, for `WAIT` and `WAITAOF`.
     Acks(AwaitedAcks): acks, take_acks;
+    /// The part of the primary's stream that had arrived before it, for a read on a replica.
+    Inflow(AwaitedInflow): inflow, take_inflow;
     /// A node that serves its slot, until this time in `Clock::steady_ms`.
     Slot(u64): slot_deadline_ms, take_slot_deadline_ms;
     /// The change of the cluster that it has requested.

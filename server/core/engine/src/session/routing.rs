@@ -2,11 +2,13 @@
 
 use super::{Session, SessionKind};
 use crate::Engine;
+use crate::cluster::ClusterView;
 use crate::forwarding::Forwarding;
 use crate::peer_reply::{OutgoingRequest, RemoteLease, encode_request, release_lease_request};
 use larder_config::Routing;
 use larder_request::error_reply::ErrorReply;
 use larder_wire::slot;
+use std::sync::atomic::Ordering::Relaxed;
 
 impl Session {
     /// The routing of the connection's commands. It depends on the port of the connection.
@@ -23,9 +25,14 @@ impl Session {
         self.routing(engine) == Routing::Forward
     }
 
-    /// Whether the connection is one to `forward-port`. Unlike with `routing forward`, each node then has another port.
+    /// Whether the connection is one to `forward-port` or `forward-tls-port`, where the cluster is one standalone server.
     pub fn is_on_forward_port(&self, engine: &Engine) -> bool {
         self.is_of_client() && engine.cluster.is_forward_port(self.client.local.port())
+    }
+
+    /// Whether the connection sees Redis Cluster and nothing else: `routing redirect` applies to it.
+    pub fn sees_redis_cluster(&self, engine: &Engine) -> bool {
+        self.is_of_client() && self.routing(engine) == Routing::Redirect
     }
 
     /// Whether the client gets the redirection error, instead of having its command forwarded.
@@ -45,6 +52,15 @@ impl Session {
     /// Whether the connection's commands may have keys in several slots of one node, unlike in Redis Cluster.
     pub fn may_cross_slots(&self, engine: &Engine) -> bool {
         self.is_forwarder() || !self.is_redirected(engine, &ErrorReply::CrossSlot)
+    }
+
+    /// Notes that a command is forwarded for a client that has not shown cluster support, for the first time.
+    #[cold]
+    pub fn note_first_forward(&self, engine: &Engine, view: &ClusterView) {
+        self.client.is_forwarded.store(true, Relaxed);
+        if self.routing(engine) == Routing::Auto {
+            engine.routing_notices.note_first_forward(&self.client, view.serving_shards().len());
+        }
     }
 
     /// The connection's forwarded commands.

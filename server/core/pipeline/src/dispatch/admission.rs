@@ -17,7 +17,7 @@ use larder_engine::context::{Done, Wait};
 use larder_engine::key_args::key_args;
 use larder_engine::row::{Flags, LockScope};
 use larder_engine::saving::DiskProblem;
-use larder_engine::session::{Session, SessionKind};
+use larder_engine::session::{Pending, Session, SessionKind};
 use larder_engine::transaction::TransactionQueue;
 use larder_engine::value_size;
 use larder_operations::room::{self, Room};
@@ -236,7 +236,8 @@ impl Call<'_> {
             Gate::Replication => {
                 let flags = self.flags_of_call(caller, info, flags);
                 self.redirect_to_primary(caller, flags, session)?;
-                return self.pass_replication_gate(caller, flags);
+                let route = self.pass_replication_gate(caller, flags)?;
+                return Ok(self.wait_for_inflow(caller, flags, session).map_or(route, CommandRoute::Wait));
             }
             Gate::Subscriptions => gate::subscriber(matches!(caller, Caller::Request { protocol: 2, .. }), info)?,
             Gate::Loading => {
@@ -383,6 +384,27 @@ impl Call<'_> {
         let waits = caller.is_loader() && is_replica
             || is_write && matches!(caller, Caller::Request { .. } | Caller::Fill) && replication.is_aof_behind();
         Ok(if waits { self.push_back() } else { CommandRoute::Local })
+    }
+
+    /// Lets a read on a replica wait for the writes that have reached the node before it.
+    fn wait_for_inflow(&self, caller: Caller<'_>, flags: Flags, session: &mut Session) -> Option<Wait> {
+        let engine = self.engine;
+        let before = session.pending.take_inflow();
+        let is_read = matches!(caller, Caller::Request { .. })
+            && flags.intersects(Flags::READONLY | Flags::RUNS_COMMANDS)
+            && engine.store.is_replica()
+            && session.is_of_client()
+            && (!engine.cluster.is_on() || session.client.reads_replica.load(Relaxed));
+        if !is_read || !session.pending.is_none() || before.is_none() && !std::mem::take(&mut session.has_new_input) {
+            return None;
+        }
+        let now_ms = engine.clock.steady_ms();
+        if !session.client.has_read_replica.swap(true, Relaxed) {
+            engine.replication.inflow.note_reader(now_ms);
+        }
+        let awaited = engine.replication.inflow.check(&session.client, before, now_ms)?;
+        session.pending = Pending::Inflow(awaited);
+        Some(Wait::Until(awaited.until_ms))
     }
 
     /// Checks that this node serves the keys, or finds the one that does.

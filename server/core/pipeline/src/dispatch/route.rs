@@ -520,8 +520,8 @@ impl Call<'_> {
         if cancel_reply.is_some() {
             client.block(true);
         }
-        if !session.cluster.is_cluster_client && !runs_on_all_shards(info) {
-            client.is_forwarded.store(true, Relaxed);
+        if !client.is_forwarded.load(Relaxed) && !session.cluster.is_cluster_client && !runs_on_all_shards(info) {
+            session.note_first_forward(self.engine, slot_access.view);
         }
         read_waits::note_forwarding(self.engine, info, session);
         self.engine.stats.forwarded.fetch_add(1, Relaxed);

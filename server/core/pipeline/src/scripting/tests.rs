@@ -239,7 +239,7 @@ fn scripts_access_only_slots_of_their_node() {
 fn scripts_of_plain_clients_may_use_several_slots_of_one_node() {
     const CROSSSLOT: &str = "-CROSSSLOT Keys in request don't hash to the same slot";
     let mut client = TestClient::in_cluster();
-    let route = |client: &TestClient, routing| client.node.cluster.set_routing(routing, 0, Duration::ZERO);
+    let route = |client: &TestClient, routing| client.node.cluster.set_routing(routing, Duration::ZERO);
     let declared = "EVAL \"redis.call('set', KEYS[1], 1) return redis.call('set', KEYS[2], 2)\" 2";
     let computed = "EVAL \"redis.call('set', KEYS[1], 1) return redis.call('set', ARGV[1], 2)\"";
     client.check(&format!("{declared} b j"), CROSSSLOT);

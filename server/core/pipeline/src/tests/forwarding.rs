@@ -35,7 +35,7 @@ fn client() -> TestClient {
 
 fn client_with(routing: Routing) -> TestClient {
     let client = TestClient::in_cluster();
-    client.node.cluster.set_routing(routing, 0, TIMEOUT);
+    client.node.cluster.set_routing(routing, TIMEOUT);
     client
 }
 
@@ -213,7 +213,8 @@ fn commands_without_keys_run_on_the_connected_node() {
 fn commands_on_the_forward_port_apply_to_the_whole_cluster() {
     for line in ["PING", "CLUSTER SLOTS", "READONLY", "CLIENT TRACKING ON"] {
         let mut client = client();
-        client.node.cluster.set_routing(Routing::Redirect, client.session.client.local.port(), TIMEOUT);
+        client.node.cluster.set_forward_ports(client.session.client.local.port(), 0);
+        client.node.cluster.set_routing(Routing::Redirect, TIMEOUT);
         client.set_protocol(3);
         client.run(line);
         for line in ["FLUSHALL", "FLUSHDB ASYNC", "DBSIZE", "KEYS b", "RANDOMKEY"] {
@@ -373,7 +374,7 @@ fn after_a_restart_commands_wait_for_the_topology() {
     }
     const UNSERVED: &str = "-CLUSTERDOWN Hash slot not served";
     let mut client = restarted(Routing::Auto);
-    client.node.cluster.set_routing(Routing::Auto, 0, Duration::ZERO);
+    client.node.cluster.set_routing(Routing::Auto, Duration::ZERO);
     client.check("GET b", UNSERVED);
     // Other nodes redirect cluster clients back to this one, so they wait as well, but not for long.
     let mut client = restarted(Routing::Redirect);

@@ -25,7 +25,7 @@ fn set_user(node: &TestClient, less: &str) {
 #[test]
 fn a_wait_on_another_node_ends_with_its_permission() {
     let node = TestClient::in_cluster();
-    node.node.cluster.set_routing(Routing::Forward, 0, Duration::from_secs(5));
+    node.node.cluster.set_routing(Routing::Forward, Duration::from_secs(5));
     // Another node has `foo`, and this one has `b`.
     for line in ["BLPOP foo 0", "BLPOP b foo 0", "XREAD BLOCK 0 STREAMS foo 0"] {
         for less in ["-@blocking", "resetkeys ~b"] {
@@ -45,7 +45,7 @@ fn a_wait_on_another_node_ends_with_its_permission() {
 #[test]
 fn no_denied_command_goes_to_another_node() {
     let node = TestClient::in_cluster();
-    node.node.cluster.set_routing(Routing::Forward, 0, Duration::from_secs(5));
+    node.node.cluster.set_routing(Routing::Forward, Duration::from_secs(5));
     let run = |rules: &str, line: &str| {
         set_user(&node, rules);
         let mut client = node.connect();
@@ -122,7 +122,7 @@ fn a_queued_select_decides_about_the_commands_behind_it() {
 #[test]
 fn a_transaction_is_checked_database_by_database_before_it_is_forwarded() {
     let node = TestClient::in_cluster();
-    node.node.cluster.set_routing(Routing::Forward, 0, Duration::from_secs(5));
+    node.node.cluster.set_routing(Routing::Forward, Duration::from_secs(5));
     set_user(&node, "");
     let mut client = node.connect();
     client.check("AUTH u x", "+OK");

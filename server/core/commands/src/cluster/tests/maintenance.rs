@@ -79,23 +79,24 @@ fn migrations_are_announced_once_in_two_seconds() {
 #[test]
 fn the_forward_port_sends_the_messages_of_a_single_server() {
     let client = listening();
-    client.node.cluster.set_routing(Routing::Auto, client.session.client.local.port(), Duration::ZERO);
+    client.node.cluster.set_forward_ports(client.session.client.local.port(), 0);
+    client.node.cluster.set_routing(Routing::Auto, Duration::ZERO);
     begin_move(&client, 1, 1);
-    assert_eq!(inbox(&client), format!(">3 $9 MIGRATING :{} :30", epoch(&client)));
+    assert_eq!(inbox(&client), format!(">4 $9 MIGRATING :{} :30 $5 [\"1\"]", epoch(&client)));
     client.end_move(1);
-    assert_eq!(messages(&client, 2000), format!(">2 $8 MIGRATED :{}", epoch(&client)));
+    assert_eq!(messages(&client, 2000), format!(">3 $8 MIGRATED :{} $5 [\"1\"]", epoch(&client)));
     let mut other = client.connect();
     other.run("HELLO 3");
     other.check("CLIENT MAINT_NOTIFICATIONS ON MOVING-ENDPOINT-TYPE none", "+OK");
     assert_eq!(notifications::announce_departure(&client.node), 2);
-    assert_eq!(inbox(&client), format!(">4 $6 MOVING :{} :30 $13 10.0.0.2:7002", epoch(&client)));
-    assert_eq!(inbox(&other), format!(">4 $6 MOVING :{} :30 _", epoch(&client)));
+    assert_eq!(inbox(&client), format!(">4 $6 MOVING :{} :2 _", epoch(&client)), "no client is sent elsewhere");
+    assert_eq!(inbox(&other), format!(">4 $6 MOVING :{} :2 _", epoch(&client)));
 }
 
 #[test]
 fn forwarded_clients_are_asked_to_move_and_cluster_clients_are_not() {
     let mut client = listening();
-    client.node.cluster.set_routing(Routing::Auto, 0, Duration::from_secs(5));
+    client.node.cluster.set_routing(Routing::Auto, Duration::from_secs(5));
     assert_eq!(notifications::announce_departure(&client.node), 0);
     client.run("GET foo");
     assert_eq!(notifications::announce_departure(&client.node), 1);
@@ -117,9 +118,9 @@ fn a_failover_is_announced() {
     let shard_epoch = client.node.cluster.view().own_shard().unwrap().epoch;
     notifications::announce_handover(&client.node, shard_epoch);
     notifications::announce_handover(&client.node, shard_epoch);
-    assert_eq!(inbox(&client), format!(">3 $12 FAILING_OVER :{shard_epoch} :2"));
+    assert_eq!(inbox(&client), format!(">4 $12 FAILING_OVER :{shard_epoch} :2 $5 [\"1\"]"));
     demoted(&client);
-    assert_eq!(inbox(&client), format!(">2 $11 FAILED_OVER :{}", epoch(&client)));
+    assert_eq!(inbox(&client), format!(">3 $11 FAILED_OVER :{} $5 [\"1\"]", epoch(&client)));
     client.run("RESET");
     client.run("HELLO 3");
     let epoch = client.node.cluster.view().own_shard().unwrap().epoch;
