@@ -86,7 +86,12 @@ abstract class KeyChecks extends Rounds {
 
     final void checkFlush() {
         check("FLUSHALL", () -> {
-            flushAll();
+            if (isCluster) {
+                // It fails while the client still counts a drained node among the primaries.
+                eventually(this::flushAll);
+            } else {
+                flushAll();
+            }
             eventually(() -> expect("the number of keys", 0L, KEYS.stream().filter(key -> get(key) != null).count()));
         });
     }

@@ -15,13 +15,15 @@ import java.util.ArrayList;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
+import java.util.function.Supplier;
 
-/** Lettuce, with one connection for commands and one for subscriptions. */
+/** Lettuce, with connections of their own for subscriptions. */
 final class LettuceChecks extends KeyChecks {
     private final RedisClusterCommands<String, String> commands;
     private final RedisClusterAsyncCommands<String, String> async;
-    private final StatefulRedisPubSubConnection<String, String> subscriber;
+    private final Supplier<StatefulRedisPubSubConnection<String, String>> connectPubSub;
     private final Runnable refreshTopology;
+    private StatefulRedisPubSubConnection<String, String> shardedSubscriber;
 
     private LettuceChecks(String[] args) {
         super(args);
@@ -31,14 +33,14 @@ final class LettuceChecks extends KeyChecks {
             var connection = client.connect();
             commands = connection.sync();
             async = connection.async();
-            subscriber = client.connectPubSub();
+            connectPubSub = client::connectPubSub;
             refreshTopology = client::refreshPartitions;
         } else {
             var client = RedisClient.create(address);
             var connection = client.connect();
             commands = connection.sync();
             async = connection.async();
-            subscriber = client.connectPubSub();
+            connectPubSub = client::connectPubSub;
             refreshTopology = () -> {};
         }
     }
@@ -47,7 +49,8 @@ final class LettuceChecks extends KeyChecks {
         new LettuceChecks(args).serve();
     }
 
-    private void subscribe() {
+    private StatefulRedisPubSubConnection<String, String> newSubscriber() {
+        var subscriber = connectPubSub.get();
         subscriber.addListener(new RedisPubSubAdapter<>() {
             @Override
             public void message(String channel, String message) {
@@ -59,17 +62,26 @@ final class LettuceChecks extends KeyChecks {
                 sharded.add(channel, message);
             }
         });
-        plain.channels.forEach(subscriber.sync()::subscribe);
-        sharded.channels.forEach(subscriber.sync()::ssubscribe);
+        return subscriber;
+    }
+
+    private void subscribeSharded() {
+        if (shardedSubscriber != null) {
+            shardedSubscriber.close();
+        }
+        refreshTopology.run();
+        shardedSubscriber = newSubscriber();
+        sharded.channels.forEach(shardedSubscriber.sync()::ssubscribe);
     }
 
     @Override
     void runRound() {
         if (round == 0) {
-            check("subscribe", this::subscribe);
-        } else if (isCluster) {
-            // Lettuce restores sharded subscriptions after neither a failover nor a restart of Redis Cluster.
-            check("subscribe", () -> eventually(() -> sharded.channels.forEach(subscriber.sync()::ssubscribe)));
+            check("subscribe", () -> plain.channels.forEach(newSubscriber().sync()::subscribe));
+        }
+        // Lettuce does not reliably restore sharded subscriptions after a failover or restart of Redis Cluster.
+        if (round == 0 || isCluster) {
+            check("subscribe sharded", this::subscribeSharded);
         }
         checkKeysAndChannels();
         checkFlush();
