@@ -150,7 +150,13 @@ func (c *goRedis) checkOwn(s *suite) {
 	})
 	s.check("scripts on replicas", func() error {
 		// A script of its own, so that no other load has reached the replicas.
-		digest, err := c.replicas.ScriptLoad(ctx, readScript+" -- "+s.value("replicas")).Result()
+		script := readScript + " -- " + s.value("replicas")
+		var digest string
+		// The load reaches every node, so it may meet a connection that a restart has closed.
+		err := eventually(func() (err error) {
+			digest, err = c.replicas.ScriptLoad(ctx, script).Result()
+			return err
+		})
 		if err != nil {
 			return err
 		}
