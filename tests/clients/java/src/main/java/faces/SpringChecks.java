@@ -49,6 +49,9 @@ final class SpringChecks extends Rounds {
     void runRound() {
         var template = app.getBean(StringRedisTemplate.class);
         check("reconnect", () -> eventually(() -> names("probe", 30).forEach(template::delete)));
+        if (isCluster && round == 0) {
+            check("events on replicas", this::enableEventsOnReplicas);
+        }
         check("kept sessions", this::checkSessions);
         check("logins", () -> checkLogins(round == 0 ? 100 : 20));
         // On a cluster, Spring splits a query by Lettuce's topology, and fails with MOVED until that is refreshed.
@@ -125,6 +128,19 @@ final class SpringChecks extends Rounds {
             expect("the number of events from " + (isCluster ? shard : "all shards"), expected.size(), ids.size());
             expect("the expired sessions", Set.copyOf(expected), Set.copyOf(ids));
         });
+    }
+
+    /** Spring turns keyspace events on only on primaries, but may subscribe on a replica. */
+    private void enableEventsOnReplicas() {
+        try (var connection = inspector.connect(RedisURI.create(HOST, port))) {
+            for (RedisClusterNode node : ClusterPartitionParser.parse(connection.sync().clusterNodes())) {
+                if (node.getSlaveOf() != null) {
+                    try (var replica = inspector.connect(node.getUri())) {
+                        replica.sync().configSet("notify-keyspace-events", "Egx");
+                    }
+                }
+            }
+        }
     }
 
     /** The primary of the shard where Spring has subscribed. Redis Cluster delivers only that shard's events. */
