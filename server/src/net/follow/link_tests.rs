@@ -26,7 +26,16 @@ fn run_silent_link(test: &TestClient, announced_epoch: Option<u64>) -> String {
     let error = runtime.block_on(async {
         let stream = connect(&Dialer::default(), primary, Duration::from_secs(60)).await.unwrap();
         let (buffer, timeout) = (vec![0; READ_BYTES], Duration::from_secs(60));
-        let mut link = PrimaryLink { engine, primary, stream, buffer, timeout, is_in_cluster: true, announced_epoch };
+        let mut link = PrimaryLink {
+            engine,
+            primary,
+            stream,
+            buffer,
+            timeout,
+            is_in_cluster: true,
+            announced_epoch,
+            has_announced_readers: false,
+        };
         let applier = StreamApplier::new(engine, engine.replication.goal().generation, 0, (address, address));
         link.run_stream(applier, Vec::new()).await.unwrap_err()
     });
