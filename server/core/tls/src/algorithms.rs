@@ -2,14 +2,15 @@
 //!
 //! SHA-1, MD5 and RSA keys below 2048 bits are left out, since their signatures can be forged.
 
-use crate::asn1::{self, Element};
-use crate::fields::Fields;
+use crate::asn1::{self, Element, OBJECT_IDENTIFIER, OCTET_STRING, SEQUENCE};
+use crate::fields::{Fields, WITH_SHA3};
 use p256::ecdsa::signature::hazmat::PrehashVerifier;
-use rsa::{BigUint, Pss, RsaPublicKey};
+use rsa::{BigUint, Pkcs1v15Sign, Pss, RsaPublicKey};
 use rustls::SignatureScheme;
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{AlgorithmIdentifier, InvalidSignature, SignatureVerificationAlgorithm, alg_id};
-use sha2::{Digest, Sha256, Sha384, Sha512};
+use sha2::{Digest, Sha224, Sha256, Sha384, Sha512};
+use sha3::{Sha3_224, Sha3_256, Sha3_384, Sha3_512};
 use webpki::ring;
 use x509_cert::der::Decode;
 
@@ -19,8 +20,12 @@ const PSS: &[u8] = &[6, 9, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 10];
 /// `id-mgf1`, its mask generation function.
 const MGF1: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 8];
 
-/// The common start of the identifiers of SHA-2.
+/// The common start of the identifiers of SHA-2 and SHA-3.
 const SHA2: &[u8] = &[0x60, 0x86, 0x48, 1, 0x65, 3, 4, 2];
+
+/// The identifiers of signatures with SHA-224.
+const RSA_WITH_SHA224: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 14];
+const ECDSA_WITH_SHA224: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 3, 1];
 
 /// The algorithm of an RSA key that signs with PSS only.
 pub const RSA_PSS_KEY: AlgorithmIdentifier = AlgorithmIdentifier::from_slice(PSS);
@@ -78,11 +83,12 @@ pub static SUPPORTED: WebPkiSupportedAlgorithms = WebPkiSupportedAlgorithms {
 /// Whether the signature of a certificate has an algorithm that [`is_signed_by`] knows.
 pub fn is_supported(certificate: &Fields<'_>) -> bool {
     SUPPORTED.all.iter().any(|known| *known.signature_alg_id() == *certificate.algorithm)
-        || is_signed_with_pss(certificate)
+        || has_rare_signature(certificate)
 }
 
-pub fn is_signed_with_pss(certificate: &Fields<'_>) -> bool {
-    PssParameters::read(certificate.algorithm).is_some()
+/// Whether a certificate is signed in a way that only [`is_signed_by`] knows, and webpki does not.
+pub fn has_rare_signature(certificate: &Fields<'_>) -> bool {
+    PssParameters::read(certificate.algorithm).is_some() || RareSignature::read(certificate.algorithm).is_some()
 }
 
 /// The strength of a certificate's key (NIST SP 800-57, table 2).
@@ -109,11 +115,7 @@ pub fn fingerprint(certificate: &Fields<'_>) -> Vec<u8> {
 
 /// The strength of a supported signature: half the bits of its digest.
 pub fn signature_security_bits(certificate: &Fields<'_>) -> usize {
-    match HashFunction::of_signature(certificate) {
-        HashFunction::Sha256 => 128,
-        HashFunction::Sha384 => 192,
-        HashFunction::Sha512 => 256,
-    }
+    HashFunction::of_signature(certificate).digest(&[]).len() * 4
 }
 
 /// Whether a certificate has a valid signature of a public key.
@@ -124,6 +126,9 @@ pub fn is_signed_by(certificate: &Fields<'_>, key_algorithm: &[u8], key: &[u8]) 
     if let Some(known) = known {
         return known.verify_signature(key, certificate.signed, certificate.signature).is_ok();
     }
+    if let Some(rare) = RareSignature::read(certificate.algorithm) {
+        return rare.verify(certificate, key_algorithm, key).is_some();
+    }
     [alg_id::RSA_ENCRYPTION, RSA_PSS_KEY].iter().any(|known| **known == *key_algorithm)
         && PssParameters::read(certificate.algorithm)
             .and_then(|parameters| parameters.verify(key, certificate.signed, certificate.signature))
@@ -132,9 +137,15 @@ pub fn is_signed_by(certificate: &Fields<'_>, key_algorithm: &[u8], key: &[u8]) 
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum HashFunction {
-    Sha256,
-    Sha384,
-    Sha512,
+    // The values are the last numbers of their identifiers.
+    Sha256 = 1,
+    Sha384 = 2,
+    Sha512 = 3,
+    Sha224 = 4,
+    Sha3_224 = 7,
+    Sha3_256 = 8,
+    Sha3_384 = 9,
+    Sha3_512 = 10,
 }
 
 impl HashFunction {
@@ -144,12 +155,16 @@ impl HashFunction {
             [1] => Some(HashFunction::Sha256),
             [2] => Some(HashFunction::Sha384),
             [3] => Some(HashFunction::Sha512),
+            [4] => Some(HashFunction::Sha224),
             _ => None,
         }
     }
 
     /// SHA-256 also stands for the functions that are not listed.
     fn of_signature(certificate: &Fields<'_>) -> HashFunction {
+        if let Some(rare) = RareSignature::read(certificate.algorithm) {
+            return rare.hash;
+        }
         // The parameters of RSA may be absent.
         let is_among = |ids: [AlgorithmIdentifier; 2]| ids.iter().any(|id| id.starts_with(certificate.algorithm));
         match PssParameters::read(certificate.algorithm) {
@@ -165,6 +180,11 @@ impl HashFunction {
             HashFunction::Sha256 => Sha256::digest(message).to_vec(),
             HashFunction::Sha384 => Sha384::digest(message).to_vec(),
             HashFunction::Sha512 => Sha512::digest(message).to_vec(),
+            HashFunction::Sha224 => Sha224::digest(message).to_vec(),
+            HashFunction::Sha3_224 => Sha3_224::digest(message).to_vec(),
+            HashFunction::Sha3_256 => Sha3_256::digest(message).to_vec(),
+            HashFunction::Sha3_384 => Sha3_384::digest(message).to_vec(),
+            HashFunction::Sha3_512 => Sha3_512::digest(message).to_vec(),
         }
     }
 }
@@ -212,11 +232,60 @@ impl SignatureVerificationAlgorithm for Ecdsa {
 
     fn signature_alg_id(&self) -> AlgorithmIdentifier {
         match self.1 {
-            HashFunction::Sha256 => alg_id::ECDSA_SHA256,
             HashFunction::Sha384 => alg_id::ECDSA_SHA384,
             HashFunction::Sha512 => alg_id::ECDSA_SHA512,
+            // `SUPPORTED` has no other.
+            _ => alg_id::ECDSA_SHA256,
         }
     }
+}
+
+/// ECDSA or RSA (PKCS #1, version 1.5) with SHA-224 or SHA-3.
+struct RareSignature {
+    is_rsa: bool,
+    hash: HashFunction,
+}
+
+impl RareSignature {
+    /// Reads the content of an algorithm identifier. `None` for other algorithms.
+    fn read(algorithm: &[u8]) -> Option<RareSignature> {
+        use HashFunction::{Sha3_224, Sha3_256, Sha3_384, Sha3_512, Sha224};
+        let id = Element::first(algorithm)?.content;
+        if id == RSA_WITH_SHA224 || id == ECDSA_WITH_SHA224 {
+            return Some(RareSignature { is_rsa: id == RSA_WITH_SHA224, hash: Sha224 });
+        }
+        let &[number @ 9..=16] = id.strip_prefix(WITH_SHA3)? else { return None };
+        let hash = [Sha3_224, Sha3_256, Sha3_384, Sha3_512][usize::from(number - 9) % 4];
+        Some(RareSignature { is_rsa: number >= 13, hash })
+    }
+
+    /// `None` unless the signature is valid.
+    fn verify(&self, certificate: &Fields<'_>, key_algorithm: &[u8], key: &[u8]) -> Option<()> {
+        if !self.is_rsa {
+            let mut all = [Curve::P256, Curve::P384, Curve::P521].map(|curve| Ecdsa(curve, self.hash)).into_iter();
+            let ecdsa = all.find(|ecdsa| *ecdsa.public_key_alg_id() == *key_algorithm)?;
+            return ecdsa.verify(key, certificate.signed, certificate.signature).ok();
+        }
+        if *alg_id::RSA_ENCRYPTION != *key_algorithm {
+            return None;
+        }
+        // `DigestInfo` of RFC 8017, section 9.2. The hash function's parameters are a NULL.
+        let id = asn1::encode(OBJECT_IDENTIFIER, &[SHA2, &[self.hash as u8]]);
+        let digest = asn1::encode(OCTET_STRING, &[&self.hash.digest(certificate.signed)]);
+        let info = asn1::encode(SEQUENCE, &[&asn1::encode(SEQUENCE, &[&id, &[5, 0]]), &digest]);
+        rsa_key(key)?.verify(Pkcs1v15Sign::new_unprefixed(), &info, certificate.signature).ok()
+    }
+}
+
+/// `None` if the key is malformed, or has an unsupported size.
+fn rsa_key(key: &[u8]) -> Option<RsaPublicKey> {
+    let numbers = asn1::sequence(key)?;
+    let &[modulus, exponent] = numbers.as_slice() else { return None };
+    let modulus = BigUint::from_bytes_be(modulus.content);
+    if modulus.bits() < RSA_BITS_MIN {
+        return None;
+    }
+    RsaPublicKey::new_with_max_size(modulus, BigUint::from_bytes_be(exponent.content), RSA_BITS_MAX).ok()
 }
 
 /// The parameters of RSA-PSS (RFC 4055, section 3.1). ring knows only salts as long as the digest, while OpenSSL 3.0
@@ -241,19 +310,13 @@ impl PssParameters {
 
     /// `None` unless the signature is valid.
     fn verify(&self, key: &[u8], message: &[u8], signature: &[u8]) -> Option<()> {
-        let numbers = asn1::sequence(key)?;
-        let &[modulus, exponent] = numbers.as_slice() else { return None };
-        let modulus = BigUint::from_bytes_be(modulus.content);
-        if modulus.bits() < RSA_BITS_MIN {
-            return None;
-        }
-        let key =
-            RsaPublicKey::new_with_max_size(modulus, BigUint::from_bytes_be(exponent.content), RSA_BITS_MAX).ok()?;
         let scheme = match self.hash {
+            HashFunction::Sha224 => Pss::new_with_salt::<Sha224>(self.salt_bytes),
             HashFunction::Sha256 => Pss::new_with_salt::<Sha256>(self.salt_bytes),
             HashFunction::Sha384 => Pss::new_with_salt::<Sha384>(self.salt_bytes),
             HashFunction::Sha512 => Pss::new_with_salt::<Sha512>(self.salt_bytes),
+            _ => return None,
         };
-        key.verify(scheme, &self.hash.digest(message), signature).ok()
+        rsa_key(key)?.verify(scheme, &self.hash.digest(message), signature).ok()
     }
 }

@@ -1,16 +1,10 @@
 //! The fields of a certificate that the node needs: its expiry and its subject.
 
 use crate::algorithms;
-use crate::fields::Fields;
+use crate::fields::{Fields, URI};
+use crate::names::{self, COMMON_NAME};
 use rustls::pki_types::CertificateDer;
 use std::time::Duration;
-use x509_cert::Certificate;
-use x509_cert::der::{Decode, oid::ObjectIdentifier};
-use x509_cert::ext::pkix::SubjectAltName;
-use x509_cert::ext::pkix::name::GeneralName;
-
-/// The attribute for the name of a person or a machine.
-const COMMON_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.3");
 
 /// The facts of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,23 +22,23 @@ pub struct CertificateFacts {
 impl CertificateFacts {
     /// `None` if the bytes are not a certificate.
     pub fn read(der: &CertificateDer<'_>) -> Option<CertificateFacts> {
-        let certificate = Certificate::from_der(der).ok()?.tbs_certificate;
-        let mut names = certificate.subject.0.iter().flat_map(|name| name.0.iter());
+        let certificate = Fields::read(der)?;
         // As in Redis, only the first one can name a user.
-        let common_name = names.find(|name| name.oid == COMMON_NAME);
-        let common_name = common_name.and_then(|name| String::from_utf8(name.value.value().to_vec()).ok());
-        let other_names = certificate.get::<SubjectAltName>().ok().flatten().into_iter().flat_map(|(_, names)| names.0);
-        let uris = other_names.filter_map(|name| match name {
-            GeneralName::UniformResourceIdentifier(uri) => Some(uri.as_str().to_owned()),
-            _ => None,
-        });
-        let serial = certificate.serial_number.as_bytes().iter().map(|byte| format!("{byte:02X}")).collect();
-        Some(CertificateFacts {
-            serial,
-            expires: certificate.validity.not_after.to_unix_duration(),
-            common_name,
-            uris: uris.collect(),
-        })
+        let common_name = names::values(certificate.subject, COMMON_NAME).unwrap_or_default().into_iter().next();
+        let mut uris = Vec::new();
+        for name in certificate.alternative_names().unwrap_or_default() {
+            if name.tag == URI && name.content.is_ascii() {
+                uris.push(String::from_utf8_lossy(name.content).into_owned());
+            }
+        }
+        // A leading zero only says that the number is positive.
+        let digits = match certificate.serial.content {
+            [0, rest @ ..] if !rest.is_empty() => rest,
+            all => all,
+        };
+        let serial = digits.iter().map(|byte| format!("{byte:02X}")).collect();
+        let (_, end) = certificate.period()?;
+        Some(CertificateFacts { serial, expires: Duration::from_secs(end.as_secs()), common_name, uris })
     }
 }
 

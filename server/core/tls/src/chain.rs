@@ -2,9 +2,9 @@
 //!
 //! webpki builds a path from the unchanged certificates to a root, and checks its signatures, dates, constraints and
 //! purposes. The path must also pass `path_rules`. If there is none, webpki searches again among stand-ins, and then only
-//! a path counts that cannot do without them.
+//! a path counts that cannot do without them. webpki gives up after six intermediates, so a longer path is followed here.
 
-use crate::algorithms::SUPPORTED;
+use crate::algorithms::{self, SUPPORTED};
 use crate::authorities::Authorities;
 use crate::fields::{DNS_NAME, Fields, IP_ADDRESS};
 use crate::names::{self, COMMON_NAME};
@@ -17,6 +17,9 @@ use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, Error, OtherError};
 use std::sync::Arc;
 use webpki::{EndEntityCert, VerifiedPath};
+
+/// The most certificates in a path.
+const PATH_LEN_MAX: usize = 32;
 
 /// The host that a server's certificate must be for.
 #[derive(Clone, Copy)]
@@ -74,7 +77,10 @@ pub fn verify(
     let common_name = host.filter(|host| host.is_common_name_of(&peer.fields)).map(|host| host.name.to_str());
     let security_bits_min = authorities.security_bits_min;
     let rules = PathRules { candidates: &candidates, purpose, now, security_bits_min, host: common_name.as_deref() };
-    find_path(&peer, &rules, None).or_else(|error| find_path(&peer, &rules, Some(&error))).map_err(refusal)?;
+    match find_path(&peer, &rules, None).or_else(|error| find_path(&peer, &rules, Some(&error))) {
+        Err(webpki::Error::MaximumPathDepthExceeded) => follow_long_path(&peer, &rules).map_err(refusal)?,
+        found => found.map_err(refusal)?,
+    }
     match host.filter(|_| common_name.is_none()) {
         Some(host) => verify_server_name(&ParsedCertificate::try_from(&stand_in::readable(&peer.fields))?, host.name),
         None => Ok(()),
@@ -135,6 +141,29 @@ fn find_path<'a>(
     let parsed = EndEntityCert::try_from(&own)?;
     parsed.verify_for_usage(algorithms, &anchors, &encoded, rules.now, rules.purpose.usage(), None, Some(&check))?;
     Ok(())
+}
+
+/// Follows the first issuer that fits each certificate. Like webpki for stand-ins, it checks the signatures, and that the
+/// intermediates are CAs. The rules check the rest.
+fn follow_long_path<'a>(peer: &Candidate<'a>, rules: &PathRules<'a>) -> Result<(), webpki::Error> {
+    let mut path = vec![peer];
+    while path.len() < PATH_LEN_MAX {
+        let issued = &path[path.len() - 1].fields;
+        let fits = |candidate: &&Candidate<'a>| {
+            (candidate.is_anchor() || candidate.is_intermediate() && candidate.fields.is_ca())
+                && issued.names_as_issuer(&candidate.fields)
+        };
+        let issuer = rules.candidates.iter().find(fits).ok_or(webpki::Error::UnknownIssuer)?;
+        let (key_algorithm, key) = issuer.fields.key().ok_or(webpki::Error::BadDer)?;
+        if !algorithms::is_signed_by(issued, key_algorithm, key) {
+            return Err(webpki::Error::InvalidSignatureForPublicKey);
+        }
+        path.push(issuer);
+        if issuer.is_anchor() {
+            return rules.check(&path);
+        }
+    }
+    Err(webpki::Error::MaximumPathDepthExceeded)
 }
 
 /// The error decides which alert the peer gets.

@@ -34,6 +34,11 @@ const ISSUER_SERIAL: u8 = 0x82;
 /// The tags of `issuerUniqueID` and `subjectUniqueID`, which nothing uses.
 const UNIQUE_IDS: [u8; 2] = [0x81, 0x82];
 
+/// The common start of the identifiers of signatures with SHA-3. It differs from that of their keys, which follow.
+pub const WITH_SHA3: &[u8] = &[0x60, 0x86, 0x48, 1, 0x65, 3, 4, 3];
+const ECDSA_FAMILY: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d];
+const RSA_FAMILY: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7];
+
 /// The bit `sslCA` of Netscape's type.
 const ISSUER_TYPE: u8 = 0x04;
 
@@ -216,7 +221,13 @@ fn is_true(flag: &Element<'_>) -> bool {
 
 /// The start of an algorithm's identifier, which the keys and signatures of RSA, ECDSA or Ed25519 have in common.
 fn family(algorithm: &[u8]) -> Option<&[u8]> {
-    Element::first(algorithm)?.content.chunks(5).next()
+    let id = Element::first(algorithm)?.content;
+    let id = match id.strip_prefix(WITH_SHA3) {
+        Some([9..=12]) => ECDSA_FAMILY,
+        Some([13..=16]) => RSA_FAMILY,
+        _ => id,
+    };
+    id.chunks(5).next()
 }
 
 /// Earlier years count as 1972, the first leap year of Unix time.

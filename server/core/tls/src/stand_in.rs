@@ -19,6 +19,12 @@ use webpki::EndEntityCert;
 /// The signature algorithm of stand-ins: a NULL, which no real one is.
 const STAND_IN_ALGORITHM: &[u8] = &[5, 0];
 
+/// The start of 1970, as a `UTCTime`. webpki reads no earlier date.
+const UNIX_EPOCH: &[u8] = b"\x17\x0d700101000000Z";
+
+/// The start of 1973 in Unix time. [`Fields::period`] puts earlier years before it.
+const EARLY_SECONDS: u64 = 94_694_400;
+
 /// The algorithms that go with stand-ins.
 pub static ORIGINAL_SIGNATURES: &[&dyn SignatureVerificationAlgorithm] = &[
     &OriginalSignature(alg_id::ECDSA_P256),
@@ -54,9 +60,14 @@ pub fn is_needed(path: &[&Fields<'_>]) -> bool {
         || path.windows(2).any(|pair| pair[0].issuer.content != pair[1].subject.content)
         || path.iter().any(|certificate| {
             !is_readable(certificate)
-                || algorithms::is_signed_with_pss(certificate)
+                || starts_early(certificate)
+                || algorithms::has_rare_signature(certificate)
                 || NameConstraints::of(certificate).is_some_and(|constraints| constraints.has_other_kinds())
         })
+}
+
+fn starts_early(certificate: &Fields<'_>) -> bool {
+    certificate.period().is_some_and(|(start, _)| start.as_secs() < EARLY_SECONDS)
 }
 
 /// webpki reads neither version 1, nor unique identifiers, nor critical policies and Netscape types.
@@ -80,12 +91,16 @@ pub fn stand_in(original: &Fields<'_>, is_issuer: bool) -> CertificateDer<'stati
     let extensions = asn1::encode(asn1::field(3), &[&asn1::encode(SEQUENCE, &kept)]);
     let issuer = asn1::encode(SEQUENCE, &[&original.issuer_name]);
     let subject = asn1::encode(SEQUENCE, &[&original.subject_name]);
+    let validity = match original.validity.children().as_deref() {
+        Some([_, end]) if starts_early(original) => asn1::encode(SEQUENCE, &[UNIX_EPOCH, end.encoded]),
+        _ => original.validity.encoded.to_vec(),
+    };
     let fields: [&[u8]; 8] = [
         &version_3,
         original.serial.encoded,
         &algorithm,
         &issuer,
-        original.validity.encoded,
+        &validity,
         &subject,
         original.key_info.encoded,
         &extensions,

@@ -53,6 +53,8 @@ const FUNCTIONS: &str = r#"
     # sub NAME EXTENSIONS: an intermediate CA.
     sub() { m=$1; shift; key "$m"; issue "$m" "/CN=$m" "$@"; last=$m; }
     leaf() { issue own "${subject:-/CN=own}" nsComment=leaf "$@"; }
+    DEEP='m8 m7 m6 m5 m4 m3 m2 m1'
+    deep() { for level in $(seq 8); do sub "m$level" $CA "$NO_IDS"; done; leaf; }
     # sent NAMES, filed NAMES: puts certificates after the peer's, or into the CA file.
     sent() { for n; do cat "$n.crt" >> own.crt; done; }
     filed() { for n; do cat "$n.crt" >> ca.crt; done; }
@@ -96,6 +98,12 @@ pub const ACCEPTED: &[(&str, &str)] = &[
     ("P-521", "key ca secp521r1; root ca; key own secp521r1; own"),
     ("P-256 with SHA-512", "own -sha512"),
     ("P-384 with SHA-512", "key ca secp384r1; root ca; own -sha512"),
+    ("P-256 with SHA-224", "own -sha224"),
+    ("RSA with SHA-224", "rsa ca; root ca; own -sha224"),
+    ("RSA with SHA-3", "rsa ca; root ca; own -sha3-256"),
+    ("valid since 1960", "during ca 1960 2090; dated 600101000000Z 490101000000Z -cert ca.crt -keyfile ca.key"),
+    ("a serial of 32 bytes", "own -set_serial 0x$(printf '7f%.0s' $(seq 32))"),
+    ("eight intermediates", "deep; sent $DEEP"),
     ("Ed25519", "openssl genpkey -algorithm ed25519 -out own.key; v1 own ca"),
     ("RSA-PSS", "rsa ca; root ca; own -sigopt rsa_padding_mode:pss -sigopt rsa_pss_saltlen:max"),
     ("a CA with an RSA-PSS key", "openssl genpkey -algorithm rsa-pss -out ca.key; root ca; own"),
@@ -124,6 +132,20 @@ pub const REFUSED: &[(&str, &str, &str)] = &[
         "openssl genrsa -out ca.key 2048; root ca; v1 own ca -sigopt rsa_padding_mode:pss -sigopt rsa_pss_saltlen:max; openssl genrsa -out ca.key 2048; root ca",
         "does not verify",
     ),
+    ("SHA-224 of a CA with the same name", "v1 own ca -sha224; key ca; root ca", "does not verify"),
+    (
+        "SHA-3 of a CA with the same name",
+        "rsa ca; root ca; v1 own ca -sha3-256; openssl genrsa -out ca.key 2048; root ca",
+        "does not verify",
+    ),
+    (
+        "valid from 1960 to 2021",
+        "dated 600101000000Z 210101000000Z -cert ca.crt -keyfile ca.key",
+        "expired at 2021-01-01",
+    ),
+    ("eight intermediates of a CA with the same name", "deep; sent $DEEP; key ca; root ca", "does not verify"),
+    ("eight intermediates below one that is no CA", "sub top keyUsage=keyCertSign; deep; sent $DEEP top", "CA"),
+    ("eight intermediates where seven may be", "top $CA,pathlen:7; deep; sent $DEEP", "more intermediate CAs"),
     ("self-signed and unknown", "root own", "not signed by a trusted CA"),
     ("self-signed with a trusted name", "root own; cp own.crt ca.crt; key own; root own", "does not verify"),
     ("version 1, expired", "dated 200101000000Z 210101000000Z -cert ca.crt -keyfile ca.key", "expired at 2021-01-01"),
