@@ -65,6 +65,11 @@ fn directive(mut args: Vec<String>, source: SettingSource, depth: usize, parsed:
         (Some(_), _) if args.is_empty() => {
             parsed.errors.push(ConfigError::new(source, "a value is missing; use \"\" for an empty one"));
         }
+        // A whole rule in quotes, as the flag takes it.
+        (Some(id), _) if args.len() == 1 && id.row().name == "rule" => match raw::split_args(id, &args[0]) {
+            Ok(args) if !args.is_empty() => parsed.entries.push(RawSetting { id, args, source }),
+            _ => parsed.entries.push(RawSetting { id, args, source }),
+        },
         (Some(id), _) => parsed.entries.push(RawSetting { id, args, source }),
         (None, Some((_, why))) => parsed.errors.push(ConfigError::new(source, *why)),
         (None, None) if name.eq_ignore_ascii_case("include") => include(&args, &source, depth, parsed),
@@ -309,6 +314,13 @@ mod tests {
                 "redis.conf:4: port: a value is missing; use \"\" for an empty one",
             ]
         );
+    }
+
+    #[test]
+    fn a_rule_may_be_quoted_as_a_whole() {
+        let parsed = read(Path::new("redis.conf"), "rule \"jobs: evict off\"\nrule \"a b:\" lease on\nrule \"\"\n");
+        let expected = ["jobs:|evict|off", "a b:|lease|on", ""];
+        assert_eq!(found(&parsed), expected.map(|words| ("rule", words.to_owned())));
     }
 
     #[test]
