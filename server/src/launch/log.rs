@@ -74,7 +74,8 @@ impl LogWriter {
 }
 
 impl Write for LogWriter {
-    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+    fn write(&mut self, entry: &[u8]) -> io::Result<usize> {
+        let line = &indent_continuations(entry);
         match &*self.0 {
             LogOutput::Queued(queue) => queue.push(line),
             LogOutput::Direct(target) => {
@@ -82,12 +83,18 @@ impl Write for LogWriter {
                 report(dropped);
             }
         }
-        Ok(line.len())
+        Ok(entry.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
+}
+
+/// Indents all lines of an entry but the first. A line break in a name, such as a table's, then cannot pass for a new entry.
+fn indent_continuations(entry: &[u8]) -> Vec<u8> {
+    let lines: Vec<&[u8]> = entry.split_inclusive(|byte| *byte == b'\n').collect();
+    lines.join(&b"    "[..])
 }
 
 /// Logs how many lines were dropped, if any.
@@ -231,4 +238,15 @@ fn stdout() -> io::Result<File> {
 fn stdout() -> io::Result<File> {
     use std::os::windows::io::AsHandle;
     io::stdout().as_handle().try_clone_to_owned().map(File::from)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_break_in_an_entry_starts_no_other() {
+        assert_eq!(indent_continuations(b"WARN table a\nERROR b\n"), b"WARN table a\n    ERROR b\n");
+        assert_eq!(indent_continuations(b"INFO ready\n"), b"INFO ready\n");
+    }
 }
