@@ -239,10 +239,14 @@ impl Connection {
 
     /// Adds output that is not a reply to a request.
     pub fn push(&mut self, bytes: Vec<u8>) {
-        if self.reply.out.is_empty() {
+        let from = self.reply.out.len();
+        if from == 0 {
             self.reply.out = bytes;
         } else {
             self.reply.out.extend_from_slice(&bytes);
+        }
+        if let Some(forwarding) = &mut self.session.forwarding {
+            forwarding.let_messages_pass(from, self.reply.out.len());
         }
     }
 

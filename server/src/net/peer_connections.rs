@@ -8,6 +8,8 @@
 //! the request may have run ([`PeerResult`]), and decides whether to send it again.
 //! Only if neither the cluster nor this worker has reached a primary for a while, and no failover can be expected, is the
 //! error final.
+//!
+//! The connections of a [relay](larder_engine::relays) also bring messages, and stay open while a client needs them.
 
 mod pipeline;
 
@@ -16,6 +18,7 @@ use larder_engine::Engine;
 use larder_engine::cluster::Availability;
 use larder_engine::peer_reply::{OutgoingRequest, PeerConnectionOptions, PeerResult, ReplyHandle};
 use larder_link::LinkError;
+use larder_operations::relaying;
 use pipeline::{PeerConnectionError, RequestPipeline};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -44,6 +47,8 @@ pub struct PeerConnections {
     dedicated: BTreeMap<(u64, u64), Rc<PeerConnection>>,
     idle: IdleConnections,
     timeouts: LastTimeouts,
+    /// The number of shared connections when the closed ones were last removed.
+    shared_kept: usize,
 }
 
 /// When a connection to each node last timed out, unless one has opened since.
@@ -87,18 +92,46 @@ impl PeerConnections {
             }
             let has_timed_out =
                 self.timeouts.borrow().get(&request.to).is_some_and(|at| at.elapsed() < TIMEOUT_PROOF_MAX);
-            if has_timed_out && request.dedicated.is_none() && is_shard_down(engine, request.to) {
+            // A relay must not miss a change of what it asks for.
+            let is_droppable = || request.reply_handle.is_some() || request.options.relay.is_none();
+            if has_timed_out && is_droppable() && request.dedicated.is_none() && is_shard_down(engine, request.to) {
                 // The connection keeps trying, without clients that wait for it.
                 if let Some(answer) = &request.reply_handle {
                     answer.complete(PeerResult::Reply(SHARD_DOWN.to_vec()));
                 }
                 continue;
             }
-            if request.reply_handle.is_none() && connection.queued_bytes.get() > MESSAGES_BYTES_MAX {
+            if request.reply_handle.is_none() && connection.queued_bytes.get() > MESSAGES_BYTES_MAX && is_droppable() {
                 continue;
             }
             connection.enqueue(request);
         }
+    }
+
+    /// Opens those of these shared connections that are not open.
+    pub fn keep_open(&mut self, kept: Vec<(Id, PeerConnectionOptions)>, worker: usize, engine: &Arc<Engine>) {
+        for key in kept {
+            self.shared_connection(key, worker, engine);
+        }
+    }
+
+    fn shared_connection(
+        &mut self,
+        key: (Id, PeerConnectionOptions),
+        worker: usize,
+        engine: &Arc<Engine>,
+    ) -> Rc<PeerConnection> {
+        if let Some(connection) = self.shared.get(&key).filter(|connection| !connection.is_closed.get()) {
+            return connection.clone();
+        }
+        // Each client with tracking has its own options, which never return.
+        if self.shared.len() > 2 * self.shared_kept {
+            self.shared.retain(|_, connection| !connection.is_closed.get());
+            self.shared_kept = self.shared.len();
+        }
+        let connection = self.open(key.clone(), false, worker, engine);
+        self.shared.insert(key, connection.clone());
+        connection
     }
 
     /// Finds or opens the connection for a request. Returns `None` if the request depends on the state of a
@@ -110,14 +143,7 @@ impl PeerConnections {
         engine: &Arc<Engine>,
     ) -> Option<Rc<PeerConnection>> {
         let key = (request.to, request.options.clone());
-        let Some(owner) = request.dedicated else {
-            let connection = self.shared.get(&key).filter(|connection| !connection.is_closed.get()).cloned();
-            return Some(connection.unwrap_or_else(|| {
-                let connection = self.open(request, worker, engine);
-                self.shared.insert(key, connection.clone());
-                connection
-            }));
-        };
+        let Some(owner) = request.dedicated else { return Some(self.shared_connection(key, worker, engine)) };
         let mut known = self.dedicated.get(&owner).filter(|connection| !connection.is_closed.get()).cloned();
         if request.reply_handle.is_some()
             && let Some(former) = known.take_if(|connection| connection.to != request.to)
@@ -134,16 +160,19 @@ impl PeerConnections {
         let at = idle.iter().position(|connection| connection.to == key.0 && connection.options == key.1);
         let connection = at.map(|at| idle.swap_remove(at));
         drop(idle);
-        let connection = connection.unwrap_or_else(|| self.open(request, worker, engine));
+        let connection = connection.unwrap_or_else(|| self.open(key, true, worker, engine));
         self.dedicated.insert(owner, connection.clone());
         Some(connection)
     }
 
-    /// Creates a connection that accepts requests like this one at once, and spawns its task.
-    fn open(&self, request: &OutgoingRequest, worker: usize, engine: &Arc<Engine>) -> Rc<PeerConnection> {
-        let to = request.to;
-        let options = request.options.clone();
-        let is_dedicated = request.dedicated.is_some();
+    /// Creates a connection that accepts requests at once, and spawns its task.
+    fn open(
+        &self,
+        (to, options): (Id, PeerConnectionOptions),
+        is_dedicated: bool,
+        worker: usize,
+        engine: &Arc<Engine>,
+    ) -> Rc<PeerConnection> {
         let timeouts = self.timeouts.clone();
         let (queue, queued_bytes, wakeup, is_closed) = Default::default();
         let connection =
@@ -186,7 +215,7 @@ impl PeerConnection {
     /// Keeps the connection for the next client that needs a dedicated one.
     fn keep_idle(self: &Rc<PeerConnection>, idle: &IdleConnections) {
         let mut idle = idle.borrow_mut();
-        if idle.len() < IDLE_MAX {
+        if idle.len() < IDLE_MAX || self.options.relay.is_some() {
             idle.push(self.clone());
         }
     }
@@ -202,8 +231,14 @@ fn is_shard_down(engine: &Engine, primary: Id) -> bool {
 async fn run(connection: Rc<PeerConnection>, idle: IdleConnections, engine: Arc<Engine>) {
     let opened = RequestPipeline::open(&connection, &engine).await;
     let is_down = opened.is_err() && is_shard_down(&engine, connection.to);
+    let was_open = opened.is_ok();
     let why = match opened {
         Ok(mut pipeline) => {
+            if let Some(relay) = connection.options.relay {
+                for request in relaying::open(&engine, relay, connection.to).into_iter().rev() {
+                    connection.enqueue_first(OutgoingRequest::without_reply(connection.to, request));
+                }
+            }
             connection.timeouts.borrow_mut().remove(&connection.to);
             let why = pipeline.run(&connection, &idle, &engine).await;
             pipeline.fail_pending(&connection);
@@ -212,6 +247,9 @@ async fn run(connection: Rc<PeerConnection>, idle: IdleConnections, engine: Arc<
         Err(why) => why,
     };
     connection.is_closed.set(true);
+    if let Some(relay) = connection.options.relay {
+        relaying::close(&engine, relay, connection.to, was_open);
+    }
     if matches!(why, PeerConnectionError::Link(LinkError::Silent) | PeerConnectionError::Silent(_)) {
         let mut timeouts = connection.timeouts.borrow_mut();
         timeouts.retain(|_, at| at.elapsed() < TIMEOUT_PROOF_MAX);

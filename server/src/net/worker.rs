@@ -35,6 +35,9 @@ use tokio::task::{JoinSet, LocalSet};
 /// The interval of a worker's background tasks, such as the expiry of keys.
 const TICK: Duration = Duration::from_millis(50);
 
+/// The interval at which closed connections of relays are opened again.
+const RELAY_CHECK_EVERY: Duration = Duration::from_millis(100);
+
 /// Keys that are expired while a stripe is locked.
 const EXPIRE_KEYS: usize = 64;
 
@@ -137,6 +140,7 @@ pub fn run(
     let tasks = LocalSet::new();
     tasks.spawn_local(rounds(worker.clone()));
     tasks.spawn_local(request_aof_writes(worker.clone()));
+    tasks.spawn_local(keep_relays_open(worker.clone()));
     tasks.spawn_local(supervise_background_tasks(worker.clone()));
     served::register_blocked_handler(&worker);
     runtime.block_on(tasks.run_until(async move {
@@ -164,6 +168,21 @@ async fn request_aof_writes(worker: Rc<Worker>) {
         yield_to_connections().await;
         yield_to_connections().await;
         worker.engine.replication.request_aof_write();
+    }
+}
+
+/// Opens the connections over which other nodes relay messages for the worker's clients, and opens them again after a failure.
+async fn keep_relays_open(worker: Rc<Worker>) {
+    let relays = &worker.engine.relays;
+    loop {
+        let change = poll_fn(|cx| relays.poll_change(worker.number, cx));
+        match relays.kept_connections(worker.number, &worker.engine.cluster.view()) {
+            Some(kept) => {
+                worker.peer_connections.borrow_mut().keep_open(kept, worker.number, &worker.engine);
+                let _ = tokio::time::timeout(RELAY_CHECK_EVERY, change).await;
+            }
+            None => change.await,
+        }
     }
 }
 

@@ -14,12 +14,14 @@
 mod clocks;
 mod cluster;
 mod compare;
+mod forwarded;
 mod frames;
 mod grammar;
 mod groups;
 mod intended;
 mod keyspace;
 mod random_replies;
+mod replays;
 mod script;
 mod servers;
 mod shorten;
@@ -59,6 +61,28 @@ fn random_commands_get_the_same_replies_from_compressed_values() {
 #[cfg_attr(missing = "redis-8", ignore = "needs Redis 8")]
 fn random_commands_get_the_same_replies_in_a_cluster() {
     compare_random_commands(Servers::start_clusters(), larder_tests::runs(COMMANDS));
+}
+
+#[test]
+#[cfg_attr(missing = "redis-8", ignore = "needs Redis 8")]
+fn random_commands_get_the_same_replies_from_a_replica_in_a_cluster() {
+    compare_random_commands(Servers::start_cluster_replicas(), larder_tests::runs(COMMANDS));
+}
+
+#[test]
+#[cfg_attr(missing = "redis-8", ignore = "needs Redis 8")]
+fn three_shards_on_forward_port_reply_as_one_server() {
+    if Node::larder().is_some() {
+        compare_random_commands(Servers::start_forwarded(false), larder_tests::runs(COMMANDS));
+    }
+}
+
+#[test]
+#[cfg_attr(missing = "redis-8", ignore = "needs Redis 8")]
+fn three_shards_on_forward_port_of_a_replica_reply_as_one_server() {
+    if Node::larder().is_some() {
+        compare_random_commands(Servers::start_forwarded(true), larder_tests::runs(COMMANDS));
+    }
 }
 
 fn compare_random_commands(mut servers: Servers, commands: u64) {

@@ -3,7 +3,7 @@
 mod filter;
 pub mod kill;
 pub mod list;
-mod tracking;
+pub mod tracking;
 
 use super::help::HELP;
 use super::*;

@@ -6,14 +6,17 @@
 //! Operators may assemble the cluster by hand, as in Redis. Their commands are requests to the cluster's log.
 
 mod cluster_requests;
+mod gathered;
 mod members;
 mod peer;
 mod queries;
 mod recovery;
+mod relay;
 mod slot_import;
 mod slot_keys;
 mod slot_placement;
 mod topology;
+mod transfer;
 
 #[cfg(test)]
 mod tests;
@@ -540,6 +543,15 @@ const CLUSTER: Command = Command {
             tips: VARIES,
             ..ROW
         },
+        gathered::RUNON,
+        relay::RELAY,
+        relay::RELAYEVENTS,
+        relay::RELAYTRACKING,
+        transfer::EXPORT,
+        transfer::HOLD,
+        transfer::PLACE,
+        transfer::REMOVE,
+        transfer::UNHOLD,
     ],
     ..ROW
 };

@@ -5,7 +5,7 @@ mod expire;
 mod migrate;
 mod object;
 pub mod scan;
-mod transfer;
+pub mod transfer;
 mod wait;
 
 use super::*;

@@ -37,6 +37,7 @@ pub mod table;
 mod transaction;
 mod zset;
 
+pub use generic::transfer::CopyOptions;
 use prelude::*;
 
 /// What rows and handlers need, here and in features.

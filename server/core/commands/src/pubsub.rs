@@ -12,8 +12,8 @@ mod introspection;
 mod tests;
 
 use super::*;
-use larder_engine::session::SubscriptionKind;
-use larder_operations::publishing::{ChannelKind, count_receivers, publish};
+use larder_engine::pubsub::SubscriptionKind;
+use larder_operations::publishing::{ChannelKind, MessageSource, count_receivers, count_remote_receivers, publish};
 use larder_operations::recording::Replicate;
 
 pub const COMMANDS: &[Command] = &[
@@ -85,8 +85,10 @@ const SSUBSCRIBE: Command = Command {
 };
 
 fn subscribe(cx: &mut Ctx<'_>, args: &mut Args<'_>, kind: SubscriptionKind) -> Outcome {
-    for name in args.rest() {
-        let count = cx.session.subscribe(cx.engine, kind, name);
+    let begun: Vec<(&[u8], usize)> =
+        args.rest().map(|name| (name, cx.session.subscribe(cx.engine, kind, name))).collect();
+    cx.session.await_relayed_subscriptions(cx.engine, cx.reply);
+    for (name, count) in begun {
         confirm(cx, kind.subscribed(), Some(name), count);
     }
     REPLIED
@@ -130,6 +132,9 @@ fn unsubscribe(cx: &mut Ctx<'_>, args: &mut Args<'_>, kind: SubscriptionKind) ->
     } else {
         args.rest().map(|name| (name.to_vec(), cx.session.unsubscribe(cx.engine, kind, name))).collect()
     };
+    if !ended.is_empty() {
+        cx.session.await_relayed_subscriptions(cx.engine, cx.reply);
+    }
     take_messages(cx);
     for (name, count) in &ended {
         confirm(cx, kind.unsubscribed(), Some(name), *count);
@@ -182,19 +187,31 @@ const SPUBLISH: Command = Command {
     ..PUBLISH
 };
 
-fn send(cx: &mut Ctx<'_>, args: &mut Args<'_>, audience: ChannelKind) -> Outcome {
+fn send(cx: &mut Ctx<'_>, args: &mut Args<'_>, kind: ChannelKind) -> Outcome {
     let (channel, message) = (args.word()?, args.word()?);
-    let is_of_cluster = cx.engine.cluster.is_on() && audience == ChannelKind::Regular && !cx.session.is_forwarder();
-    if is_of_cluster && !cx.session.is_primary() {
-        cx.session.broadcast(cx.engine, &[b"PUBLISH", channel, message]);
+    let engine = cx.engine;
+    let is_first_hop = engine.cluster.is_on() && cx.session.is_first_hop();
+    if is_first_hop && kind == ChannelKind::Regular {
+        cx.session.broadcast(engine, &[b"PUBLISH", channel, message]);
     }
-    if is_of_cluster && cx.engine.store.is_replica() && !cx.session.is_primary() {
+    let mut receivers = if is_first_hop && engine.store.is_replica() {
+        if kind == ChannelKind::Shard {
+            cx.session.send_to_primary(engine, &[b"SPUBLISH", channel, message]);
+        }
         // The message was just sent to the primary, and comes back through the replication stream.
-        cx.reply.count(count_receivers(cx.engine, channel));
-        return REPLIED;
+        count_receivers(engine, kind, channel)
+    } else {
+        let source = match kind {
+            ChannelKind::Regular => MessageSource::Broadcast,
+            ChannelKind::Shard if cx.session.kind.is_replay() => MessageSource::Repeated,
+            ChannelKind::Shard => MessageSource::Here,
+        };
+        cx.replicate_as_is();
+        publish(engine, kind, source, channel, message)
+    };
+    if cx.session.is_forwarder() || cx.session.is_on_forward_port(engine) {
+        receivers += count_remote_receivers(engine, kind, channel);
     }
-    let receivers = publish(cx.engine, audience, channel, message);
-    cx.replicate_as_is();
     cx.reply.count(receivers);
     REPLIED
 }

@@ -6,8 +6,10 @@ pub mod runner;
 
 use crate::help::HELP;
 use larder_engine::context::{Ctx, Outcome, REPLIED};
+use larder_engine::peer_reply::encode_request;
 use larder_engine::row::{
-    COMMAND, Command, CommandGroup, Flags, KeyAccess, LockScope, Reach, ReplyMerge, int, key, one_of, text, token,
+    COMMAND, Command, CommandGroup, FanOut, Flags, KeyAccess, LockScope, Reach, ReplyMerge, int, key, one_of, text,
+    token,
 };
 use larder_engine::scripts::{KillOutcome, ScriptKind};
 use larder_request::error_reply::{BUSY, BUSY_WITH_FUNCTION, ErrorReply};
@@ -105,10 +107,12 @@ const SCRIPT: Command = Command {
             args: &[text("sha1").many()],
             flags: Flags::NOSCRIPT,
             tips: &["request_policy:all_shards", "response_policy:agg_logical_and"],
+            fan_out: Some(FanOut::AllShards(ReplyMerge::Min)),
             ..SCRIPTING
         },
         Command {
             name: "FLUSH",
+            reach: Some(Reach::AllShards),
             run: flush,
             summary: "Removes all cached scripts.",
             complexity: "O(N) with N being the number of scripts.",
@@ -129,6 +133,7 @@ const SCRIPT: Command = Command {
         },
         Command {
             name: "LOAD",
+            reach: Some(Reach::AllShards),
             run: load,
             summary: "Caches a script, so that EVALSHA can run it.",
             complexity: "O(N) with N being the length in bytes of the script body.",
@@ -157,8 +162,17 @@ fn load(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         }
         None => runner.read(engine, text, digest, false).map(|_| ()),
     })?;
+    // So the script can be called by its digest on any node, also after a failover.
+    repeat_on_other_nodes(cx);
     cx.reply.bulk(&digest.hex());
     REPLIED
+}
+
+/// Runs the command on the other nodes of a cluster, too. One that misses it replies `NOSCRIPT` later, as after a restart.
+fn repeat_on_other_nodes(cx: &mut Ctx<'_>) {
+    if cx.engine.cluster.is_on() && cx.session.is_first_hop() {
+        cx.session.announce_to_all(cx.engine, encode_request(cx.words.iter()), cx.reply);
+    }
 }
 
 fn exists(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
@@ -176,6 +190,9 @@ fn flush(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         return Err(ErrorReply::text("ERR SCRIPT FLUSH only support SYNC|ASYNC option"));
     }
     cx.engine.scripts.flush();
+    if !cx.session.sees_redis_cluster(cx.engine) {
+        repeat_on_other_nodes(cx);
+    }
     cx.reply.ok();
     REPLIED
 }

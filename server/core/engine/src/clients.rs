@@ -16,6 +16,7 @@ pub use monitors::Monitors;
 use parking_lot::Mutex;
 pub use remote_wait::RemoteWait;
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{
     AtomicBool, AtomicI64, AtomicPtr, AtomicU8, AtomicU16, AtomicU32, AtomicU64, AtomicUsize, fence,
@@ -64,6 +65,8 @@ pub struct Client {
     pub follows_redirects: AtomicBool,
     /// Whether it forwards commands of another node's clients.
     pub is_forwarder: AtomicBool,
+    /// Whether it only relays messages for the subscribers of another node.
+    pub is_relay: AtomicBool,
     /// Whether it gets maintenance notifications.
     pub maintenance: AtomicBool,
     /// Whether its commands were forwarded to other nodes, and it has not identified itself as a cluster client since.
@@ -223,6 +226,7 @@ impl Client {
             has_read_replica: AtomicBool::new(false),
             follows_redirects: AtomicBool::new(false),
             is_forwarder: AtomicBool::new(false),
+            is_relay: AtomicBool::new(false),
             maintenance: AtomicBool::new(false),
             is_forwarded: AtomicBool::new(false),
             has_refused_request: AtomicBool::new(false),
@@ -550,6 +554,15 @@ impl Clients {
     /// An id for a new connection. Ids are never reused.
     pub fn next_id(&self) -> u64 {
         self.next_id.fetch_add(1, Relaxed) + 1
+    }
+
+    /// Continues the ids at a random number, once. Behind a load balancer, the id that a client got from one node then names no
+    /// stranger on another.
+    pub fn randomize_ids(&self) {
+        const FIRST: u64 = 1 << 20;
+        if self.next_id.load(Relaxed) < FIRST {
+            self.next_id.fetch_max(FIRST + RandomState::new().hash_one(0) % (1 << 30), Relaxed);
+        }
     }
 
     pub fn add(&self, client: Arc<Client>) {

@@ -1,5 +1,6 @@
 //! The node's view of its cluster: the topology, the health of the other nodes, and migrating slots.
 
+mod bus_stats;
 mod departure;
 pub mod maintenance;
 mod manual;
@@ -10,6 +11,7 @@ mod slot_access;
 mod slot_import;
 mod view;
 
+pub use bus_stats::OpenLink;
 pub use departure::ANSWER_MAX;
 pub use manual::SlotMark;
 pub use peer_status::{Availability, ControlStatus, Health, Leadership, PeerStatus, PeerStatuses, ServingState};

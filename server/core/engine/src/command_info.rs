@@ -58,9 +58,19 @@ impl CommandInfo {
         let is_worded = !row.specs.is_empty();
         let lock_keys = if has_shard_channels || is_worded { KeyRange::default() } else { keys };
         let arity = row.arity(depth);
-        let fan_out = FanOut::of(row);
         let is_keyed = lock_keys.first != 0 || is_worded;
         let is_key_only = is_keyed && row.scope == LockScope::Keys && row.group.is_data();
+        let combines_keys = is_key_only
+            && !lock_keys.is_one()
+            && row.flags.contains(Flags::READONLY)
+            && matches!(
+                row.group,
+                CommandGroup::String | CommandGroup::Set | CommandGroup::SortedSet | CommandGroup::HyperLogLog
+            );
+        let fan_out = match FanOut::of(row) {
+            FanOut::Single if combines_keys => FanOut::Gather,
+            fan_out => fan_out,
+        };
         let specs = row.key_specs(depth);
         let needed_for_key = match (&specs[..], row.spec_flags) {
             (_, KeySpecFlags::ByOptions { .. }) => None,

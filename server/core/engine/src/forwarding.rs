@@ -15,8 +15,14 @@
 
 mod fan_out;
 mod first_ready;
+mod gather;
 mod leases;
+mod plan;
 mod request;
+mod steps;
+mod stream_read;
+mod transfer;
+mod written_shards;
 
 use super::clients::{Client, UnblockReason};
 use crate::blocking::ReadTiming;
@@ -24,15 +30,20 @@ use crate::cluster::ClusterView;
 use crate::peer_reply::{OutgoingRequest, is_refusal};
 pub use fan_out::ClusterCursor;
 pub use first_ready::FirstReady;
+pub use gather::Gather;
 use larder_cluster::id::Id;
 use larder_request::reply::Reply;
 use larder_request::words::OwnedWords;
 pub use leases::{LaterRequest, LeaseRole, RemoteLeaseWait};
-pub use request::{DedicatedConnection, ForwardOutcome, ForwardPlan, ForwardedRequest};
+pub use plan::{DedicatedConnection, ForwardPlan};
+pub use request::{ForwardOutcome, ForwardedRequest};
 use std::collections::BTreeSet;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+pub use stream_read::StreamRead;
+pub use transfer::Transfer;
+pub use written_shards::{AwaitedShards, WrittenShards};
 
 /// The interval in milliseconds at which refused commands are sent again while the topology stays the same.
 pub const RETRY_MS: u64 = 20;
@@ -82,8 +93,9 @@ pub struct Forwarding {
     has_input_ended: bool,
     /// Whether it has done so after a long wait for a reply.
     is_impatient: bool,
-    /// Whether another node may have written for this connection.
-    pub has_written: bool,
+    /// Whether the last command that was sent holds back all later ones.
+    is_last_alone: bool,
+    pub written: WrittenShards,
     /// The number of pending writes, and of reads that wait for a copy of a hot key.
     writes: usize,
     copy_waits: usize,
@@ -110,7 +122,14 @@ impl Forwarding {
 
     /// Whether [`Forwarding::poll`] has nothing to do until a result arrives, which wakes the connection.
     pub fn only_awaits_results(&self) -> bool {
-        self.pending.iter().all(|forwarded| forwarded.is_pending() && !forwarded.is_due())
+        self.wait_end_ms().is_none()
+            && self.pending.iter().all(|forwarded| forwarded.is_pending() && !forwarded.is_due())
+    }
+
+    /// When a pending announcement stops waiting for replies. Nothing is sent behind one, so it is the last command.
+    #[inline]
+    fn wait_end_ms(&self) -> Option<u64> {
+        if self.is_last_alone { self.pending.back()?.wait_end_ms() } else { None }
     }
 
     /// Whether a write is pending. Copies of hot keys may lack it.
@@ -120,7 +139,7 @@ impl Forwarding {
 
     /// Whether a new command must wait for the pending ones. That is so for a command without keys, since its order
     /// relative to all others matters. It is also so while a command must be sent again, uses a dedicated connection,
-    /// selects a database, or is a flush.
+    /// selects a database, runs in steps, or is a flush.
     /// After a change of the topology, another node may have had the key before. A write must not overtake reads that wait
     /// for a copy, since these have not been sent.
     pub fn must_wait(&mut self, has_keys: bool, is_write: bool, view: &ClusterView) -> bool {
@@ -130,10 +149,7 @@ impl Forwarding {
             && self.pending.len() < PENDING_MAX
             && self.bytes < PENDING_BYTES_MAX
             && !self.has_refused
-            && self
-                .pending
-                .back()
-                .is_none_or(|last| last.dedicated.is_none() && last.selected_db.is_none() && !last.is_flush);
+            && !self.is_last_alone;
         self.is_awaited = !self.is_idle() && !is_in_order;
         if self.is_awaited {
             // The write that reads wait for may be behind this command.
@@ -203,6 +219,7 @@ impl Forwarding {
         self.bytes += forwarded.bytes();
         self.writes += usize::from(forwarded.write.is_some());
         self.copy_waits += usize::from(forwarded.awaits_copy());
+        self.is_last_alone = forwarded.runs_alone();
         self.pending.push_back(forwarded);
         Ok(())
     }
@@ -272,7 +289,7 @@ impl Forwarding {
         for forwarded in &mut self.pending {
             forwarded.collect_replies(now_ms);
             forwarded.restart_if_outdated(view);
-            let must_send = forwarded.continue_wait(view, now_ms);
+            let must_send = forwarded.continue_steps(view, client, now_ms, &mut self.outgoing);
             forwarded.continue_cancelling();
             if must_send {
                 self.includes_self |= forwarded.send_again(view, client, now_ms, &mut self.outgoing);
@@ -291,10 +308,10 @@ impl Forwarding {
         let lease_waits = self.pending.iter().filter(|forwarded| forwarded.awaits_lease()).count();
         if !self.has_refused && lease_waits == 0 {
             self.lease_waits = 0;
-            return None;
+            return self.wait_end_ms();
         }
         if is_pending() {
-            return None;
+            return self.wait_end_ms();
         }
         // One of the reads that wait asks for all. Once it has its reply, the others ask at once.
         let may_all_ask = lease_waits < self.lease_waits;
@@ -341,7 +358,12 @@ impl Forwarding {
         self.has_input_ended = true;
         let has_waiting_reads = self.has_yielding_reads || self.has_delaying_reads;
         self.stop_lease_waits(false);
-        let Some(last) = self.pending.back_mut().filter(|last| last.may_be_blocked()) else { return has_waiting_reads };
+        self.withdraw_blocked() || has_waiting_reads
+    }
+
+    /// Ends a blocking command without a reply, unless it has found data. Returns whether there is one.
+    pub fn withdraw_blocked(&mut self) -> bool {
+        let Some(last) = self.pending.back_mut().filter(|last| last.may_be_blocked()) else { return false };
         last.cancel(ForwardOutcome::Withdrawn);
         true
     }
@@ -381,7 +403,10 @@ impl Forwarding {
         let shards = if forwarded.counts_shards() { view.serving_shards().len() } else { 0 };
         let outcome = forwarded.take_outcome(shards)?;
         self.bytes -= forwarded.bytes();
-        self.writes -= usize::from(forwarded.write.is_some());
+        if forwarded.write.is_some() || forwarded.cancel_reply.is_some() {
+            self.writes -= usize::from(forwarded.write.is_some());
+            forwarded.note_in(&mut self.written, view);
+        }
         if let Some((key, millis)) = forwarded.waited(now_ms) {
             waited(key, millis);
         }
@@ -411,6 +436,15 @@ impl Forwarding {
     /// Takes the database that a finished transaction has selected, if there is one.
     pub fn take_selected_db(&mut self) -> Option<usize> {
         self.selected_db.take()
+    }
+
+    /// Lets messages pass a command that is blocked on another node, as they pass one that is blocked here. They have been
+    /// added to the output between these offsets.
+    pub fn let_messages_pass(&mut self, from: usize, to: usize) {
+        if let Some(last) = self.pending.back_mut().filter(|last| last.output_offset == from && last.is_still_blocked())
+        {
+            last.output_offset = to;
+        }
     }
 
     /// Adjusts output offsets from `from` on after the output before them has grown by `by` bytes.

@@ -5,6 +5,7 @@
 //! as Redis. If none is selected, that costs a load and a comparison.
 
 use larder_config::KeyspaceEvents;
+use parking_lot::Mutex;
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -28,27 +29,50 @@ pub enum EventClass {
     KeyMiss = KeyspaceEvents::MISS.bits(),
 }
 
-/// The published classes and channels, as bits of [`KeyspaceEvents`]. All are 0 without a channel.
+/// Who has selected the events.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum EventsSource {
+    /// The node's configuration.
+    #[default]
+    Start,
+    /// A `CONFIG SET` for this node.
+    Node,
+    /// A `CONFIG SET` on `forward-port`.
+    Cluster,
+}
+
 #[derive(Default)]
-pub struct EnabledEvents(AtomicU32);
+pub struct EnabledEvents {
+    /// The published classes and channels, as bits of [`KeyspaceEvents`]. All are 0 without a channel.
+    bits: AtomicU32,
+    source: Mutex<EventsSource>,
+}
 
 impl EnabledEvents {
+    pub fn source(&self) -> EventsSource {
+        *self.source.lock()
+    }
+
+    pub fn set_source(&self, source: EventsSource) {
+        *self.source.lock() = source;
+    }
+
     pub fn set(&self, events: KeyspaceEvents) {
-        self.0.store(if events.any() { events.bits() } else { 0 }, Relaxed);
+        self.bits.store(if events.any() { events.bits() } else { 0 }, Relaxed);
     }
 
     /// Whether any events are published.
     pub fn are_any(&self) -> bool {
-        self.0.load(Relaxed) != 0
+        self.bits.load(Relaxed) != 0
     }
 
     /// Whether events of a class are published.
     #[inline]
     pub fn has(&self, class: EventClass) -> bool {
-        self.0.load(Relaxed) & class as u32 != 0
+        self.bits.load(Relaxed) & class as u32 != 0
     }
 
     pub fn channels(&self) -> KeyspaceEvents {
-        KeyspaceEvents::from_bits(self.0.load(Relaxed))
+        KeyspaceEvents::from_bits(self.bits.load(Relaxed))
     }
 }

@@ -27,6 +27,7 @@ pub mod hot_key_session;
 pub mod hot_reads;
 pub mod ids;
 pub mod key_args;
+pub mod key_holds;
 pub mod key_watchers;
 pub mod keyspace_events;
 pub mod limits;
@@ -35,6 +36,7 @@ pub mod migration;
 pub mod peer_reply;
 pub mod ports;
 pub mod pubsub;
+pub mod relays;
 pub mod replication;
 pub mod routing_notices;
 pub mod row;
@@ -81,6 +83,7 @@ use crate::warm::WarmStart;
 use barrier::Barrier;
 use cache::{RecentInvalidations, Rules};
 use delayed_flushes::DelayedFlushes;
+use key_holds::KeyHolds;
 use key_watchers::KeyWatchers;
 use larder_cluster::id::Id;
 use larder_config::LiveSettings;
@@ -89,6 +92,7 @@ use larder_observe::slowlog::SlowLog;
 use larder_request::error_reply::ErrorReply;
 use larder_store::Store;
 use parking_lot::Mutex;
+use relays::Relays;
 use scripts::ScriptRegistry;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -113,6 +117,11 @@ pub struct Engine {
     pub users: Users,
     /// Clients that watch keys or wait for them.
     pub key_watchers: KeyWatchers,
+    pub key_holds: KeyHolds,
+    /// The messages that this node gets from others for its clients, and those that it sends to them.
+    pub relays: Relays,
+    /// Where a command that reads keys of several shards runs on their copies. It is empty between commands.
+    pub gathered: OnceLock<Store>,
     /// Key prefixes of client tracking in broadcasting mode.
     pub tracking_prefixes: BroadcastPrefixes,
     /// Tracked keys whose values become stale by a rule.
@@ -235,6 +244,9 @@ impl Engine {
             clients: Clients::new(parts.clock.clone()),
             users: Users::new(CommandCatalog { databases: databases::kept(&parts.live), ..parts.commands }),
             key_watchers: KeyWatchers::new(stripes),
+            key_holds: KeyHolds::default(),
+            relays: Relays::new(threads),
+            gathered: OnceLock::new(),
             tracking_prefixes: BroadcastPrefixes::default(),
             soft_expiries: SoftExpiries::default(),
             delayed_flushes: DelayedFlushes::default(),

@@ -24,9 +24,30 @@ pub struct PeerConnectionOptions {
     pub user: Option<Arc<[u8]>>,
     /// The `max-reply-memory` of the client's user. 0 means no limit.
     pub reply_bytes_max: u64,
+    /// What the other node pushes over the connection.
+    pub relay: Option<Relay>,
+}
+
+/// The messages that other nodes push to this one for its clients on `forward-port`. See [`crate::relays`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Relay {
+    /// Those for the subscribers of one worker.
+    Subscriptions { worker: u32 },
+    /// The invalidations for one connection with tracking.
+    Tracking { number: u32 },
 }
 
 impl PeerConnectionOptions {
+    /// For requests of the node itself.
+    pub const PLAIN: PeerConnectionOptions = PeerConnectionOptions {
+        protocol: 2,
+        durability: None,
+        is_quiet: false,
+        user: None,
+        reply_bytes_max: 0,
+        relay: None,
+    };
+
     /// The name of the durability that the client has chosen.
     pub fn durability_name(&self) -> Option<&'static str> {
         self.durability.map(NamedVariants::name)
@@ -49,6 +70,8 @@ pub struct OutgoingRequest {
     /// Whether to close the dedicated connection after the reply, and whether it must already exist.
     pub is_last: bool,
     pub must_exist: bool,
+    /// Whether the reply is due within `forward-timeout` even on a dedicated connection.
+    pub is_brief: bool,
     /// The encoded commands.
     pub request: Arc<[u8]>,
     /// The number of commands. The last reply is the result, unless an earlier one says that another node serves the
@@ -72,17 +95,16 @@ impl OutgoingRequest {
 
     /// A single command whose reply is ignored, and which does not depend on the database.
     pub fn without_reply(to: Id, request: Arc<[u8]>) -> OutgoingRequest {
-        let options =
-            PeerConnectionOptions { protocol: 2, durability: None, is_quiet: false, user: None, reply_bytes_max: 0 };
         OutgoingRequest {
             to,
-            options,
+            options: PeerConnectionOptions::PLAIN,
             db: None,
             selects_db: false,
             highest_selected_db: 0,
             dedicated: None,
             is_last: false,
             must_exist: false,
+            is_brief: false,
             request,
             commands: 1,
             reply_handle: None,
@@ -123,6 +145,8 @@ pub struct ReplyHandle {
 
 enum ResultReceiver {
     Client(Arc<Client>),
+    /// A client whose other requests may overtake this one.
+    Unordered(Arc<Client>),
     Node(Arc<dyn NodeRequest>),
 }
 
@@ -156,6 +180,11 @@ impl ReplyHandle {
         ReplyHandle::with_receiver(ResultReceiver::Client(client), request)
     }
 
+    /// Like [`ReplyHandle::new`], for a request that is never sent again.
+    pub fn unordered(client: Arc<Client>, request: Arc<[u8]>) -> Arc<ReplyHandle> {
+        ReplyHandle::with_receiver(ResultReceiver::Unordered(client), request)
+    }
+
     fn with_receiver(receiver: ResultReceiver, request: Arc<[u8]>) -> Arc<ReplyHandle> {
         let (is_complete, is_withdrawn, state) = Default::default();
         Arc::new(ReplyHandle { receiver, request, is_complete, is_withdrawn, state })
@@ -183,7 +212,7 @@ impl ReplyHandle {
         }
         self.is_complete.store(true, Release);
         match &self.receiver {
-            ResultReceiver::Client(client) => {
+            ResultReceiver::Client(client) | ResultReceiver::Unordered(client) => {
                 state.result = Some(result);
                 Some(client)
             }
@@ -193,6 +222,10 @@ impl ReplyHandle {
                 None
             }
         }
+    }
+
+    pub fn is_complete(&self) -> bool {
+        self.is_complete.load(Acquire)
     }
 
     /// Takes the result.

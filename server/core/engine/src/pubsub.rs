@@ -14,6 +14,46 @@ use std::sync::atomic::Ordering::Relaxed;
 /// The number of channel partitions. With a few dozen workers, two of them rarely need the same one.
 const PARTITIONS: usize = 64;
 
+/// A kind of subscription.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum SubscriptionKind {
+    Channel,
+    Pattern,
+    ShardChannel,
+}
+
+impl SubscriptionKind {
+    pub const ALL: [SubscriptionKind; 3] =
+        [SubscriptionKind::Channel, SubscriptionKind::Pattern, SubscriptionKind::ShardChannel];
+
+    /// The message type that confirms a subscription.
+    pub fn subscribed(self) -> &'static str {
+        match self {
+            SubscriptionKind::Channel => "subscribe",
+            SubscriptionKind::Pattern => "psubscribe",
+            SubscriptionKind::ShardChannel => "ssubscribe",
+        }
+    }
+
+    /// The message type that confirms the end of a subscription.
+    pub fn unsubscribed(self) -> &'static str {
+        match self {
+            SubscriptionKind::Channel => "unsubscribe",
+            SubscriptionKind::Pattern => "punsubscribe",
+            SubscriptionKind::ShardChannel => "sunsubscribe",
+        }
+    }
+
+    /// The message type that delivers a message.
+    pub fn delivered(self) -> &'static str {
+        match self {
+            SubscriptionKind::Channel => "message",
+            SubscriptionKind::Pattern => "pmessage",
+            SubscriptionKind::ShardChannel => "smessage",
+        }
+    }
+}
+
 /// All subscriptions on a node.
 #[derive(Default)]
 pub struct PubSub {
@@ -90,14 +130,20 @@ impl Channels {
         }
     }
 
-    /// Removes all channels that `is_meant` selects, and returns them with their subscribers, which receive no further
-    /// messages from them.
-    pub fn remove_matching(&self, is_meant: &impl Fn(&[u8]) -> bool) -> Vec<(Arc<[u8]>, Subscribers)> {
+    /// Ends the subscriptions for which `is_ended` returns true, and returns them. They receive no further messages.
+    pub fn remove_matching(&self, is_ended: impl Fn(&[u8], &Client) -> bool) -> Vec<(Arc<[u8]>, Arc<Client>)> {
         let mut removed = Vec::new();
-        for partition in self.partitions.iter().filter(|_| !self.is_empty()) {
-            removed.extend(partition.0.write().extract_if(|name, _| is_meant(name)));
+        if self.is_empty() {
+            return removed;
         }
-        self.count.fetch_sub(removed.len(), Relaxed);
+        for partition in &self.partitions {
+            partition.0.write().retain(|name, subscribers| {
+                let ended = subscribers.0.extract_if(.., |client| is_ended(name, client));
+                removed.extend(ended.map(|client| (name.clone(), client)));
+                self.count.fetch_sub(usize::from(subscribers.0.is_empty()), Relaxed);
+                !subscribers.0.is_empty()
+            });
+        }
         removed
     }
 
@@ -174,6 +220,13 @@ impl Patterns {
             all.remove(pattern);
         }
         self.count.store(all.len(), Relaxed);
+    }
+
+    /// Calls `visit` with the subscribers of a pattern, if it has any.
+    pub fn with_subscribers(&self, pattern: &[u8], visit: impl FnOnce(&Subscribers)) {
+        if let Some(receivers) = self.all.read().get(pattern) {
+            visit(receivers);
+        }
     }
 
     /// Calls `visit` with each pattern and its subscribers, in byte order.

@@ -11,8 +11,8 @@ use std::sync::atomic::Ordering::Relaxed;
 /// How many kinds of cluster clients are remembered.
 const CLUSTER_CLIENTS_MAX: usize = 256;
 
-/// Among several shards, a client without cluster support needs another node long before it has sent this many commands.
-const LOCAL_COMMANDS_MIN: u64 = 200;
+/// Among several shards, a client without cluster support needs another node before it has sent this many commands.
+const LOCAL_COMMANDS_MIN: u64 = 30;
 
 /// What to do about [`RoutingNotices::pooled_connections`].
 pub const POOL_ADVICE: &str = "Such a pool never learns of new primaries, and loses subscriptions. Set routing redirect, \

@@ -9,7 +9,7 @@ mod operation;
 use super::context::{Ctx, Outcome};
 pub use crate::access_args::{ChannelArgs, DatabaseArgs};
 use crate::context::FastHandler;
-pub use fan_out::{FanOut, MergeReplies, Reach, ReplyMerge};
+pub use fan_out::{FanOut, MergeReplies, Reach, ReplyMerge, TransferKind};
 pub use flags::Flags;
 use larder_request::key_range::KeyRange;
 pub use larder_request::key_spec::{BeginSearch, FindKeys, KeySpec};

@@ -3,6 +3,7 @@
 mod kind;
 mod loads;
 mod pending;
+mod relaying;
 mod routing;
 mod subscriptions;
 
@@ -26,7 +27,7 @@ use std::collections::VecDeque;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, LazyLock};
-pub use subscriptions::{SubscriptionKind, Subscriptions};
+pub use subscriptions::Subscriptions;
 
 /// The reply mode that `CLIENT REPLY` sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]

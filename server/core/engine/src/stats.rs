@@ -80,6 +80,9 @@ pub struct WorkerStats {
     pub output_bytes: Counter,
     pub reads: Counter,
     pub writes: Counter,
+    /// Rounds in which requests have run, and their time. `INFO` shows them as cycles of the event loop.
+    pub rounds: Counter,
+    pub round_nanos: Counter,
     by_command: Box<[CommandCounters]>,
     /// Indexed by [`MemcachedEvent`].
     pub memcached: [Counter; MemcachedEvent::NotStored as usize + 1],
@@ -126,6 +129,10 @@ struct Rates {
     per_second: (u64, u64, u64),
     replication_bytes: [u64; 2],
     replication_per_second: [u64; 2],
+    rounds: u64,
+    round_nanos: u64,
+    /// Rounds per second, and the microseconds of each.
+    recent_rounds: (u64, u64),
 }
 
 /// Totals of all workers.
@@ -136,6 +143,8 @@ pub struct Traffic {
     pub output_bytes: u64,
     pub reads: u64,
     pub writes: u64,
+    pub rounds: u64,
+    pub round_nanos: u64,
 }
 
 impl Stats {
@@ -146,6 +155,8 @@ impl Stats {
             output_bytes: Counter::default(),
             reads: Counter::default(),
             writes: Counter::default(),
+            rounds: Counter::default(),
+            round_nanos: Counter::default(),
             by_command: (0..command_count).map(|_| CommandCounters::default()).collect(),
             memcached: Default::default(),
         };
@@ -211,6 +222,8 @@ impl Stats {
             output_bytes: sum.output_bytes + worker.output_bytes.get(),
             reads: sum.reads + worker.reads.get(),
             writes: sum.writes + worker.writes.get(),
+            rounds: sum.rounds + worker.rounds.get(),
+            round_nanos: sum.round_nanos + worker.round_nanos.get(),
         })
     }
 
@@ -256,6 +269,8 @@ impl Stats {
             rate(traffic.output_bytes, rates.output_bytes),
         );
         let replication_bytes = self.replication_bytes();
+        let round_micros = traffic.round_nanos.saturating_sub(rates.round_nanos) / 1000;
+        let round_micros = round_micros / traffic.rounds.saturating_sub(rates.rounds).max(1);
         *rates = Rates {
             replication_bytes,
             replication_per_second: [0, 1].map(|way| rate(replication_bytes[way], rates.replication_bytes[way])),
@@ -264,6 +279,9 @@ impl Stats {
             input_bytes: traffic.input_bytes,
             output_bytes: traffic.output_bytes,
             per_second,
+            rounds: traffic.rounds,
+            round_nanos: traffic.round_nanos,
+            recent_rounds: (rate(traffic.rounds, rates.rounds), round_micros),
         };
     }
 
@@ -277,6 +295,17 @@ impl Stats {
         self.rates.lock().per_second
     }
 
+    /// Rounds per second at the last tick, and the microseconds of each.
+    pub fn recent_rounds(&self) -> (u64, u64) {
+        self.rates.lock().recent_rounds
+    }
+
+    /// The microseconds of all commands.
+    pub fn command_micros(&self) -> u64 {
+        self.workers.iter().flat_map(|worker| &worker.by_command).map(|counters| counters.nanos.get()).sum::<u64>()
+            / 1000
+    }
+
     /// Resets everything that `CONFIG RESETSTAT` resets.
     pub fn reset(&self) {
         for worker in &self.workers {
@@ -284,6 +313,8 @@ impl Stats {
             {
                 counter.reset();
             }
+            worker.rounds.reset();
+            worker.round_nanos.reset();
             worker.memcached.iter().for_each(Counter::reset);
             for counters in &worker.by_command {
                 for counter in [&counters.calls, &counters.nanos, &counters.rejected, &counters.failed] {

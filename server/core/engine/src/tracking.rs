@@ -3,7 +3,7 @@
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64};
 
 /// The options of `CLIENT TRACKING`.
 #[derive(Clone, Debug, Default)]
@@ -16,6 +16,8 @@ pub struct TrackingOptions {
     pub caching: Option<bool>,
     /// The prefixes of broadcasting mode. An empty one matches all keys.
     pub prefixes: Vec<Box<[u8]>>,
+    /// Whether the connection is one to `forward-port`, so that other nodes track keys for it, too.
+    pub is_relayed: bool,
 }
 
 impl TrackingOptions {
@@ -31,6 +33,8 @@ pub struct TrackingState {
     modes: AtomicU8,
     /// The connection that gets the messages instead; 0 for none.
     redirect: AtomicU64,
+    /// The number of its [relay](crate::relays); 0 for none.
+    relay: AtomicU32,
 }
 
 /// Bits of `modes`.
@@ -64,6 +68,16 @@ impl TrackingState {
     /// The connection that gets the messages instead; 0 for none.
     pub fn redirect(&self) -> u64 {
         self.redirect.load(Relaxed)
+    }
+
+    /// The number of its relay; 0 for none.
+    pub fn relay(&self) -> u32 {
+        self.relay.load(Relaxed)
+    }
+
+    /// Sets that number, and returns the previous one.
+    pub fn set_relay(&self, number: u32) -> u32 {
+        self.relay.swap(number, Relaxed)
     }
 
     /// Turns tracking on.

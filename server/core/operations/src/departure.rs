@@ -5,10 +5,12 @@ mod slot_hand_over;
 use crate::notifications;
 use larder_cluster::orchestrator::StopImpact;
 use larder_engine::Engine;
+use larder_engine::clients::Client;
 use larder_engine::cluster::ANSWER_MAX;
 use larder_engine::cluster::maintenance::MOVING_SECONDS;
 use larder_engine::replication::LinkState;
 use slot_hand_over::SlotHandOver;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
@@ -71,7 +73,8 @@ fn leave_in_sync_set(engine: &Engine, until: Instant) {
 /// could not tell whether a write has run that is cut off by the stop.
 fn wait_for_forwarders(engine: &Engine, until: Instant) {
     let start = Instant::now();
-    let has_forwarders = || engine.clients.all().iter().any(|client| client.is_forwarder.load(Relaxed));
+    let forwards_commands = |client: &Arc<Client>| client.is_forwarder.load(Relaxed) && !client.is_relay.load(Relaxed);
+    let has_forwarders = || engine.clients.all().iter().any(forwards_commands);
     while Instant::now() < until.min(start + LINGER_MAX) && (start.elapsed() < LINGER_MIN || has_forwarders()) {
         std::thread::sleep(POLL_INTERVAL);
     }

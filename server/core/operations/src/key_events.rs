@@ -1,12 +1,13 @@
 //! Publishes key events. `engine::keyspace_events` has their classes, and which of them are selected.
 
-use crate::publishing::{ChannelKind, publish};
+use crate::publishing::{ChannelKind, MessageSource, publish};
 use larder_base::number::push_integer;
 use larder_config::KeyspaceEvents;
 use larder_engine::Engine;
 use larder_engine::context::Ctx;
 use larder_engine::keyspace_events::EventClass;
 use larder_store::{ChangeKind, Key, KeyChange, LockedKeys};
+use larder_wire::slot;
 
 /// Publishes an event of a key if its class is selected. The caller may hold stripes, but no lock of the subscriber
 /// registry.
@@ -55,7 +56,7 @@ fn publish_command_event(engine: &Engine, keys: &LockedKeys<'_>, name: &str, db:
 }
 
 fn has_subscribers(engine: &Engine) -> bool {
-    !engine.pubsub.channels.is_empty() || !engine.pubsub.patterns.is_empty()
+    !engine.pubsub.channels.is_empty() || !engine.pubsub.patterns.is_empty() || !engine.relays.remote.is_empty()
 }
 
 #[cold]
@@ -64,11 +65,13 @@ fn publish_event(engine: &Engine, name: &str, db: usize, key: &[u8]) {
         return;
     }
     let channels = engine.events.channels();
+    let is_owner = || !engine.store.is_replica() && engine.cluster.view().is_in_own_shard(slot::of(key).number());
+    let source = if !engine.cluster.is_on() || is_owner() { MessageSource::Here } else { MessageSource::Repeated };
     if channels.has(KeyspaceEvents::KEYSPACE) {
-        publish(engine, ChannelKind::Regular, &channel(b"__keyspace@", db, key), name.as_bytes());
+        publish(engine, ChannelKind::Regular, source, &channel(b"__keyspace@", db, key), name.as_bytes());
     }
     if channels.has(KeyspaceEvents::KEYEVENT) {
-        publish(engine, ChannelKind::Regular, &channel(b"__keyevent@", db, name.as_bytes()), key);
+        publish(engine, ChannelKind::Regular, source, &channel(b"__keyevent@", db, name.as_bytes()), key);
     }
 }
 

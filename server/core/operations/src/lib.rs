@@ -19,6 +19,7 @@ pub mod loads;
 pub mod notifications;
 pub mod publishing;
 pub mod recording;
+pub mod relaying;
 pub mod roles;
 pub mod room;
 pub mod rules;

@@ -3,7 +3,8 @@
 use larder_base::glob;
 use larder_base::number::push_integer;
 use larder_engine::Engine;
-use larder_engine::pubsub::Subscribers;
+use larder_engine::clients::Client;
+use larder_engine::pubsub::{Subscribers, SubscriptionKind};
 
 /// The kind of channel a message is published on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,70 +15,103 @@ pub enum ChannelKind {
     Shard,
 }
 
-/// Publishes a message on a channel. Returns the number of deliveries. A client with several matching subscriptions
-/// counts several times.
+/// Where a message comes from, which decides how subscribers on `forward-port` get it exactly once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MessageSource {
+    /// Every node publishes it.
+    Broadcast,
+    /// It arises here, and is [relayed](larder_engine::relays) to the nodes that want it.
+    Here,
+    /// It repeats one that another node relays: this one is a replica, or imports the slot.
+    Repeated,
+}
+
+impl ChannelKind {
+    fn subscription_kinds(self) -> &'static [SubscriptionKind] {
+        match self {
+            ChannelKind::Regular => &[SubscriptionKind::Channel, SubscriptionKind::Pattern],
+            ChannelKind::Shard => &[SubscriptionKind::ShardChannel],
+        }
+    }
+}
+
+/// Publishes a message on a channel. Returns the number of deliveries on this node. A client with several matching
+/// subscriptions counts several times.
 ///
 /// Each subscriber receives the messages of one thread in the order of publication. A client is disconnected if its
 /// unread messages exceed the output limit.
-pub fn publish(engine: &Engine, kind: ChannelKind, channel: &[u8], message: &[u8]) -> usize {
-    let mut fanout = MessageFanout { engine, output_max: engine.tuning.pubsub_output().hard, sent: 0 };
-    match kind {
-        ChannelKind::Regular => {
-            engine
-                .pubsub
-                .channels
-                .with_subscribers(channel, |receivers| fanout.send(&[b"message", channel, message], receivers));
-            engine.pubsub.patterns.each(|pattern, receivers| {
-                if glob::matches(pattern, channel, false) {
-                    fanout.send(&[b"pmessage", pattern, channel, message], receivers);
-                }
-            });
-        }
-        ChannelKind::Shard => {
-            engine
-                .pubsub
-                .shard_channels
-                .with_subscribers(channel, |receivers| fanout.send(&[b"smessage", channel, message], receivers));
-        }
-    }
-    fanout.sent
-}
-
-/// The number of deliveries that [`publish`] would make now.
-pub fn count_receivers(engine: &Engine, channel: &[u8]) -> usize {
-    let mut count = 0;
-    engine.pubsub.channels.with_subscribers(channel, |receivers| count += receivers.iter().count());
-    engine.pubsub.patterns.each(|pattern, receivers| {
-        if glob::matches(pattern, channel, false) {
-            count += receivers.iter().count();
+pub fn publish(engine: &Engine, kind: ChannelKind, source: MessageSource, channel: &[u8], message: &[u8]) -> usize {
+    let encode = |kind: SubscriptionKind, name: &[u8]| match kind {
+        SubscriptionKind::Pattern => encode_message(&[kind.delivered().as_bytes(), name, channel, message]),
+        _ => encode_message(&[kind.delivered().as_bytes(), channel, message]),
+    };
+    let mut sent = 0;
+    each_local_match(engine, kind, channel, |kind, name, receivers| {
+        let message = encode(kind, name);
+        for client in receivers.iter() {
+            if source != MessageSource::Repeated || !engine.cluster.is_forward_port(client.local.port()) {
+                sent += 1;
+                deliver(engine, client, &message);
+            }
         }
     });
+    if source == MessageSource::Here {
+        for &kind in kind.subscription_kinds() {
+            engine
+                .relays
+                .remote
+                .each_match(kind, channel, |name, relay, _| deliver(engine, relay, &encode(kind, name)));
+        }
+    }
+    sent
+}
+
+/// The number of this node's subscriptions that match a channel.
+pub fn count_receivers(engine: &Engine, kind: ChannelKind, channel: &[u8]) -> usize {
+    let mut count = 0;
+    each_local_match(engine, kind, channel, |_, _, receivers| count += receivers.iter().len());
     count
 }
 
-/// The delivery of one message.
-struct MessageFanout<'a> {
-    engine: &'a Engine,
-    /// The maximum number of unread bytes for a subscriber.
-    output_max: u64,
-    sent: usize,
+/// The same for the subscriptions on the `forward-port` of other nodes.
+pub fn count_remote_receivers(engine: &Engine, kind: ChannelKind, channel: &[u8]) -> usize {
+    let mut count = 0;
+    for &kind in kind.subscription_kinds() {
+        engine.relays.remote.each_match(kind, channel, |_, _, subscribers| count += subscribers as usize);
+    }
+    count
 }
 
-impl MessageFanout<'_> {
-    fn send(&mut self, words: &[&[u8]], receivers: &Subscribers) {
-        let message = encode_message(words);
-        for client in receivers.iter() {
-            self.sent += 1;
-            // A closing connection may never empty its inbox.
-            if !client.is_killed() {
-                self.engine.enforce_output_limit(self.output_max, client, client.push(&message));
-            }
+/// Calls `visit` with each channel or pattern on this node that matches a channel, and with its subscribers.
+fn each_local_match(
+    engine: &Engine,
+    kind: ChannelKind,
+    channel: &[u8],
+    mut visit: impl FnMut(SubscriptionKind, &[u8], &Subscribers),
+) {
+    let pubsub = &engine.pubsub;
+    if kind == ChannelKind::Shard {
+        let visit = |receivers: &Subscribers| visit(SubscriptionKind::ShardChannel, channel, receivers);
+        return pubsub.shard_channels.with_subscribers(channel, visit);
+    }
+    pubsub.channels.with_subscribers(channel, |receivers| visit(SubscriptionKind::Channel, channel, receivers));
+    pubsub.patterns.each(|pattern, receivers| {
+        if glob::matches(pattern, channel, false) {
+            visit(SubscriptionKind::Pattern, pattern, receivers);
         }
+    });
+}
+
+/// Puts a message without its first byte into a subscriber's inbox.
+pub(super) fn deliver(engine: &Engine, client: &Client, message: &[u8]) {
+    // A closing connection may never empty its inbox.
+    if !client.is_killed() {
+        engine.enforce_output_limit(engine.tuning.pubsub_output().hard, client, client.push(message));
     }
 }
 
 /// Encodes a push of bulk strings without its first byte, which depends on the protocol version.
-fn encode_message(words: &[&[u8]]) -> Vec<u8> {
+pub(super) fn encode_message(words: &[&[u8]]) -> Vec<u8> {
     const HEAD_MAX: usize = 16;
     let mut out = Vec::with_capacity(words.iter().map(|word| word.len() + HEAD_MAX).sum::<usize>() + HEAD_MAX);
     push_integer(&mut out, words.len());

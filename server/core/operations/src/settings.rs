@@ -25,6 +25,9 @@ pub fn apply(engine: &Engine) {
     engine.replication.apply_settings(&engine.settings, &engine.store);
     engine.cluster.set_routing(live.routing(), live.forward_timeout());
     engine.cluster.set_forward_ports(live.forward_port(), live.forward_tls_port());
+    if live.forward_port() != 0 || live.forward_tls_port() != 0 {
+        engine.clients.randomize_ids();
+    }
     users::apply_requirepass(engine);
     engine.set_admission(ConnectionPolicy {
         clients_max: live.maxclients() as usize,

@@ -22,6 +22,7 @@ pub fn run(engine: &Engine, now_ms: u64, second: Option<u64>) {
     room::log_evicted_queue(engine);
     crate::client_eviction::evict_clients(engine);
     tracking::trim(engine);
+    engine.key_holds.remove_lapsed(engine.clock.steady_ms());
     soft_expiry::invalidate_stale(engine, now_ms);
     if let Some(second) = second {
         engine.stats.tick(now_ms, engine.clock.steady_ms());

@@ -9,6 +9,7 @@ use crate::{blocked_commands, notifications, rules, tracking, tracking_broadcast
 use larder_base::number::push_integer;
 use larder_cluster::topology::Topology;
 use larder_engine::Engine;
+use larder_engine::clients::Client;
 use larder_engine::cluster::{AccessNeeded, ClusterView, SlotAccess, SlotState};
 use larder_engine::feature::NodeEvent;
 use larder_wire::slot;
@@ -37,6 +38,7 @@ pub fn install(engine: &Engine, view: ClusterView) {
     let before = engine.cluster.view();
     engine.cluster.install(view);
     engine.hot_reads.forget_all();
+    engine.relays.wake_workers();
     let view = engine.cluster.view();
     for slot in before.topology.moves().keys().chain(view.topology.moves().keys()).map(|slot| slot.number()) {
         if before.slot_state(slot) != view.slot_state(slot) {
@@ -98,12 +100,13 @@ fn redirect_waiting_clients(engine: &Engine, view: &ClusterView) {
 /// `Session::follow_topology`.
 fn end_shard_channels(engine: &Engine, has_left: &impl Fn(&[u8]) -> bool) {
     let output_max = engine.tuning.pubsub_output().hard;
-    for (name, receivers) in engine.pubsub.shard_channels.remove_matching(has_left) {
-        for client in receivers.iter() {
-            let count = client.subscribed.shard_channels.load(Relaxed).saturating_sub(1);
-            client.subscribed.shard_channels.store(count, Relaxed);
-            engine.enforce_output_limit(output_max, client, client.push(&unsubscribed_message(&name, count)));
-        }
+    // On `forward-port`, the messages come from whichever node has the slot.
+    let is_ended =
+        |name: &[u8], client: &Client| has_left(name) && !engine.cluster.is_forward_port(client.local.port());
+    for (name, client) in engine.pubsub.shard_channels.remove_matching(is_ended) {
+        let count = client.subscribed.shard_channels.load(Relaxed).saturating_sub(1);
+        client.subscribed.shard_channels.store(count, Relaxed);
+        engine.enforce_output_limit(output_max, &client, client.push(&unsubscribed_message(&name, count)));
     }
 }
 

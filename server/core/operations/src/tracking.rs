@@ -19,6 +19,9 @@ use std::sync::atomic::Ordering::Relaxed;
 /// The channel for invalidation messages that are redirected to a RESP2 connection.
 const CHANNEL: &[u8] = b"__redis__:invalidate";
 
+/// The start of an invalidation message in RESP3, without its first byte. The keys follow.
+pub(super) const INVALIDATE: &[u8] = b"2\r\n$10\r\ninvalidate\r\n";
+
 /// The maximum number of keys to drop in a tick.
 const TRIMMED_MAX: usize = 1024;
 
@@ -56,7 +59,7 @@ pub fn invalidate_read(engine: &Engine, id: u64, key: &[u8], by: u64) {
 }
 
 /// Sends the invalidation of some keys to a connection with tracking, or of all keys if `keys` is `None`.
-pub(super) fn send_keys(engine: &Engine, client: &Arc<Client>, keys: Option<&[u8]>) {
+pub fn send_keys(engine: &Engine, client: &Arc<Client>, keys: Option<&[u8]>) {
     let redirect = client.tracked.redirect();
     if redirect == 0 {
         return send_change(engine, client, keys, false);
@@ -79,10 +82,15 @@ pub fn trim(engine: &Engine) {
 }
 
 fn send_change(engine: &Engine, to: &Arc<Client>, keys: Option<&[u8]>, is_redirected: bool) {
+    if to.is_forwarder.load(Relaxed) {
+        // Another node tells pushes from replies in either protocol, and passes the message on in the form for its client.
+        let message = [b">", INVALIDATE, keys.unwrap_or(b"_\r\n")].concat();
+        return engine.enforce_output_limit(engine.tuning.pubsub_output().hard, to, to.send(&message));
+    }
     let is_resp3 = to.protocol.load(Relaxed) == 3;
     let mut message = Vec::with_capacity(64 + keys.map_or(0, <[u8]>::len));
     if is_resp3 {
-        message.extend_from_slice(b"2\r\n$10\r\ninvalidate\r\n");
+        message.extend_from_slice(INVALIDATE);
     } else if is_redirected && to.subscribed.is_any() {
         message.extend_from_slice(b"3\r\n$7\r\nmessage\r\n");
         push_bulk(&mut message, CHANNEL);
@@ -119,7 +127,9 @@ fn send_redirect_broken(engine: &Engine, client: &Arc<Client>, redirect: u64) {
 /// flushed the data gets the message as well.
 pub fn invalidate_all(engine: &Engine) {
     let all = engine.clients.all();
-    all.iter().filter(|client| client.tracked.is_on()).for_each(|client| send_keys(engine, client, None));
+    for client in all.iter().filter(|client| client.tracked.is_on()) {
+        send_keys(engine, client, None);
+    }
     engine.key_watchers.clear_tracked();
 }
 
@@ -128,6 +138,7 @@ pub fn stop(engine: &Engine, client: &Client) {
     if client.tracked.is_on() {
         let was_broadcast = client.tracked.is_broadcast();
         client.tracked.turn_off();
+        engine.relays.end_tracking(client);
         if was_broadcast {
             engine.tracking_prefixes.remove(client.id);
             engine.refresh_change_notes();

@@ -8,6 +8,7 @@ use larder_engine::access_args::KeyPermissions;
 use larder_engine::{Engine, key_watchers};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// The most changes to collect. A message can have fewer keys than a command that changes more.
 const CHANGES_MAX: usize = 1024;
@@ -66,6 +67,10 @@ fn announce(engine: &Engine, mut changes: Vec<ChangedKey>) {
     let mut messages: BTreeMap<&[u8], Vec<u8>> = BTreeMap::new();
     for (prefix, id) in prefixes.iter() {
         let Some(client) = engine.clients.get(*id).filter(|client| client.tracked.is_on()) else { continue };
+        if engine.store.is_replica() && client.tracked.relay() != 0 && !client.reads_replica.load(Relaxed) {
+            // The primary relays these changes itself.
+            continue;
+        }
         let start = changes.partition_point(|(key, ..)| **key < **prefix);
         let matching = &changes[start..];
         let matching = &matching[..matching.partition_point(|(key, ..)| key.starts_with(prefix))];

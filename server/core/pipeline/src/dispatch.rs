@@ -93,6 +93,11 @@ fn releases_gate(info: &CommandInfo) -> bool {
     matches!(info.row.scope, LockScope::Exclusive | LockScope::Transaction | LockScope::Script)
 }
 
+/// Whether the reply of a command waits for all replicas in sync, so that no failover undoes it.
+fn awaits_synced_replicas(info: &CommandInfo) -> bool {
+    route::is_cluster_wide(info) || info.row.flags.contains(Flags::AWAITS_REPLICAS)
+}
+
 /// How a batch ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BatchEnd {
@@ -509,8 +514,8 @@ impl Call<'_> {
         }
         suppress_reply(session, reply, info);
         let durability = session.durability(self.engine);
-        let is_cluster_wide = |info: &CommandInfo| self.engine.cluster.is_on() && route::is_cluster_wide(info);
-        if durability != Durability::Async || passed.is_ok() && info.is_some_and(is_cluster_wide) {
+        let awaits_replicas = |info: &CommandInfo| self.engine.cluster.is_on() && awaits_synced_replicas(info);
+        if durability != Durability::Async || passed.is_ok() && info.is_some_and(awaits_replicas) {
             self.hold_reply(info.filter(|_| passed.is_ok()), slot_access, durability, session, reply, start);
         }
         // Messages that a command sends to its own connection follow the reply.
@@ -547,7 +552,7 @@ impl Call<'_> {
         if to == start || session.is_primary() {
             return;
         }
-        let is_cluster_wide = run.is_some_and(route::is_cluster_wide);
+        let is_cluster_wide = run.is_some_and(awaits_synced_replicas);
         let mark = match run {
             // Everything that the command may have seen precedes the current end of the stream.
             _ if is_cluster_wide => replication.stream_end_mark(),

@@ -5,6 +5,7 @@ use larder_engine::session::{Pending, Session};
 use larder_engine::{Engine, key_watchers};
 use larder_operations::{blocked_commands, loads, tracking, transactions};
 use larder_store::{AccessContext, ExpiryMode};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 /// Releases the leases of a closed connection, so that other clients can load these keys. The caller holds no
@@ -46,10 +47,13 @@ pub fn disconnect(engine: &Engine, mut session: Session) {
     }
     transactions::reset(engine, &mut session);
     release_leases(engine, &session);
-    // Dropping this abandons the replies to forwarded commands.
-    session.forwarding = None;
     tracking::stop(engine, &session.client);
     session.leave_pubsub(engine);
+    if session.client.is_relay.load(Relaxed) {
+        engine.relays.remote.remove(&session.client);
+    }
+    // Dropping this abandons the replies to forwarded commands.
+    session.forwarding = None;
     engine.monitors.set(&session.client, false);
     engine.clients.remove(session.client.id);
 }

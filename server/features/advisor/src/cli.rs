@@ -32,13 +32,25 @@ const PREFIX_WIDTH_MAX: usize = 24;
 
 fn run(options: &ConnectOptions, config: &Config, is_json: bool) -> Result<(), NodeError> {
     let endpoint = Endpoint::of_flags(options, config)?;
-    let primaries = endpoint.connect()?.primary_addresses()?;
-    let mut evidence = Evidence::default();
-    for address in if primaries.is_empty() { vec![endpoint.address.clone()] } else { primaries } {
-        let mut node = endpoint.connect_to(&address)?;
+    let read = |address: &str| -> Result<Evidence, NodeError> {
+        let mut node = endpoint.connect_to(address)?;
         node.set_timeout(TIMEOUT)?;
         let reply = node.call(&["CACHE.ADVISE", "COUNTS"])?;
-        evidence.add(read_evidence(&reply).ok_or_else(|| node.unexpected("CACHE.ADVISE"))?.0);
+        Ok(read_evidence(&reply).ok_or_else(|| node.unexpected("CACHE.ADVISE"))?.0)
+    };
+    let mut first = endpoint.connect()?;
+    let primaries = first.primary_addresses()?;
+    let nodes = if primaries.is_empty() { Vec::new() } else { first.cluster_nodes()? };
+    let mut evidence = Evidence::default();
+    for address in if primaries.is_empty() { vec![endpoint.address.clone()] } else { primaries } {
+        evidence.add(read(&address)?);
+    }
+    // After a failover, a pool stays with the former primary. The findings about keys do not depend on reaching it.
+    for node in nodes.iter().filter(|node| node.slots.is_empty() && node.is_up) {
+        if let Ok(other) = read(&node.address) {
+            evidence.pooled_connections += other.pooled_connections;
+            evidence.cross_slot_commands += other.cross_slot_commands;
+        }
     }
     let findings = findings::find(&evidence);
     print(&if is_json {

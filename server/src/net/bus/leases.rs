@@ -32,7 +32,7 @@ pub fn node_timeout(engine: &Engine) -> Duration {
 
 /// What the bus thread and the links share.
 pub struct LeaseKeeper {
-    engine: Arc<Engine>,
+    pub(super) engine: Arc<Engine>,
     runtime: Handle,
     secret: Vec<u8>,
     events: Sender<LinkEvent>,

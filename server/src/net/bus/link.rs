@@ -9,11 +9,14 @@ use larder_cluster::bus::{
 };
 use larder_cluster::id::Id;
 use larder_cluster::version::ProtocolVersion;
+use larder_engine::cluster::OpenLink;
 use larder_link::{Dialer, LinkError};
 use larder_tls::context::ClusterTls;
 use larder_tls::session::TlsError;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::OwnedSemaphorePermit;
@@ -176,10 +179,18 @@ async fn run(mut setup: LinkSetup, mut stream: Transport) {
         return;
     }
     let (mut read, mut write) = tokio::io::split(stream);
+    let engine = &setup.keeper.engine;
+    let open = OpenLink {
+        node: peer.node,
+        is_incoming: direction == LinkDirection::Incoming,
+        opened_ms: engine.clock.now_ms(),
+    };
+    engine.cluster.bus.links.lock().insert(link, open);
     let why = tokio::select! {
         why = receive_messages(&mut read, verified.reader, &setup, peer.node) => why.map_or(LinkCloseReason::Closed, LinkCloseReason::Failed),
-        () = send_messages(&mut write, verified.writer, queue, peer) => LinkCloseReason::Closed,
+        () = send_messages(&mut write, verified.writer, queue, peer, &engine.cluster.bus.messages_sent) => LinkCloseReason::Closed,
     };
+    engine.cluster.bus.links.lock().remove(&link);
     setup.keeper.link_closed(link, peer.node);
     report_closed(setup, why).await;
 }
@@ -239,7 +250,9 @@ async fn receive_messages(
     let mut buffer = vec![0; READ_BYTES];
     loop {
         loop {
-            match frames.next_message().map(|bytes| bytes.map(decode)) {
+            let next = frames.next_message().map(|bytes| bytes.map(decode));
+            keeper.engine.cluster.bus.messages_received.fetch_add(u64::from(matches!(next, Ok(Some(_)))), Relaxed);
+            match next {
                 Ok(None) => break,
                 Ok(Some(Ok(Message::Lease(message)))) => keeper.receive(*link, from, message),
                 // While the bus is stalled, its messages are dropped instead of holding up those about leases.
@@ -263,6 +276,7 @@ async fn send_messages(
     mut frames: FrameWriter,
     mut queue: Receiver<Message>,
     to: PeerIdentity,
+    sent: &AtomicU64,
 ) {
     let reads_all = to.version >= ProtocolVersion::SHARD_LEASES;
     let mut out = Vec::new();
@@ -272,6 +286,7 @@ async fn send_messages(
             let message = if reads_all { Some(message) } else { message.without_shard_leases() };
             if let Some(bytes) = message.as_ref().map(encode).filter(|bytes| bytes.len() <= FRAME_BYTES_MAX) {
                 frames.push(&mut out, &bytes);
+                sent.fetch_add(1, Relaxed);
             }
             next = if out.len() < WRITE_BYTES { queue.try_recv().ok() } else { None };
         }

@@ -49,6 +49,7 @@ impl Connection {
         let view = engine.cluster.view();
         if engine.is_stopping() {
             forwarding.limit_retries(now_ms + STOP_RETRY_MS);
+            forwarding.withdraw_blocked();
         }
         let again_ms = forwarding.poll(&view, &client, now_ms);
         let mut replies = Vec::new();

@@ -5,17 +5,19 @@ use crate::net::transport::Transport;
 use larder_cluster::bus::ProofPurpose;
 use larder_engine::Engine;
 use larder_engine::peer_reply::{
-    OutgoingRequest, PeerResult, ReplyHandle, ResultDelivery, ResultInterest, encode_request, is_refusal, is_returned,
-    is_unserved,
+    OutgoingRequest, PeerResult, Relay, ReplyHandle, ResultDelivery, ResultInterest, encode_request, is_refusal,
+    is_returned, is_unserved,
 };
+use larder_engine::relays::ping_request;
 use larder_link::{Dialer, LinkError, NodeLink, within};
-use larder_operations::users;
+use larder_operations::{relaying, users};
 use larder_replication::command_encoding::push_select;
 use larder_store::DATABASES_USUAL;
 use larder_wire::resp::{Limits, Malformed, Scan};
 use std::collections::VecDeque;
 use std::future::{pending, poll_fn};
 use std::io;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tokio::io::AsyncWriteExt;
@@ -31,6 +33,9 @@ const DEPOSED_MAX: Duration = Duration::from_millis(500);
 
 /// How long an idle dedicated connection is kept.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// How often an idle relay checks that its node still answers.
+const PING_EVERY: Duration = Duration::from_secs(1);
 
 /// Bytes that are collected before they are sent, and bytes per read.
 const SEND_BATCH_BYTES: usize = 256 * 1024;
@@ -186,6 +191,10 @@ impl RequestPipeline {
             // Nodes up to `3ac0d07` do not know it.
             link.push_optional_login(&RESEND);
         }
+        if connection.options.relay.is_some() {
+            // Nodes up to `3ac0d07` refuse it, and would relay nothing.
+            link.push_login(&["CLUSTER", "RELAY"]);
+        }
         if connection.options.protocol == 3 {
             link.push_login(&["HELLO", "3"]);
         }
@@ -217,6 +226,8 @@ impl RequestPipeline {
         let mut idle_since = Instant::now();
         let is_primary = || engine.cluster.view().topology.is_primary(connection.to);
         let mut was_primary = is_primary();
+        let user = relayed_user(connection, engine);
+        let mut check = pin!(tokio::time::sleep(CHECK_EVERY));
         loop {
             if self.pending.is_empty() && !self.returned.is_empty() {
                 self.queue_returned(connection);
@@ -239,7 +250,7 @@ impl RequestPipeline {
                 Ok(()) = self.stream.writable(), if has_more => {}
                 ready = self.stream.readable() => {
                     let received = ready.and_then(|()| self.receive()).map_err(PeerConnectionError::Io);
-                    if let Err(why) = received.and_then(|()| self.deliver_replies(connection, idle)) {
+                    if let Err(why) = received.and_then(|()| self.deliver_replies(connection, idle, engine)) {
                         return why;
                     }
                 }
@@ -248,21 +259,39 @@ impl RequestPipeline {
                         return why;
                     }
                 }
-                () = tokio::time::sleep(CHECK_EVERY) => {
+                () = &mut check => {
+                    check.as_mut().reset((Instant::now() + CHECK_EVERY).into());
                     if let Some(why) = self.reason_to_close(connection, engine) {
                         return why;
                     }
                     // A primary that has handed over stops once these connections are closed.
-                    if was_primary && !is_primary() && self.pending.is_empty() {
+                    let forwards_commands = !matches!(connection.options.relay, Some(Relay::Subscriptions { .. }));
+                    if was_primary && !is_primary() && self.pending.is_empty() && forwards_commands {
                         return PeerConnectionError::NotPrimary;
                     }
                     was_primary |= is_primary();
-                    if idle_since.elapsed() > IDLE_TIME_MAX {
+                    let is_idle = match connection.options.relay {
+                        Some(relay) => self.check_relay(relay, connection, engine) || relayed_user(connection, engine) != user,
+                        None => idle_since.elapsed() > IDLE_TIME_MAX,
+                    };
+                    if is_idle && self.pending.is_empty() && connection.queue.borrow().is_empty() {
                         return PeerConnectionError::Idle;
                     }
                 }
             }
         }
+    }
+
+    /// Returns whether no client needs a relay any more. Otherwise it pings a silent node, whose failure would go unnoticed.
+    fn check_relay(&self, relay: Relay, connection: &PeerConnection, engine: &Engine) -> bool {
+        let is_member = engine.cluster.view().topology.node(connection.to).is_some();
+        let is_needed = is_member && engine.relays.is_needed(relay, engine.clock.steady_ms());
+        if is_needed && self.pending.is_empty() && !connection.is_closed.get() && self.last_reply.elapsed() > PING_EVERY
+        {
+            let ping = OutgoingRequest::without_reply(connection.to, ping_request());
+            connection.enqueue(OutgoingRequest { is_brief: true, ..ping });
+        }
+        !is_needed
     }
 
     /// Waits until the sender of the oldest request changes what it wants.
@@ -403,6 +432,7 @@ impl RequestPipeline {
         &mut self,
         connection: &Rc<PeerConnection>,
         idle: &IdleConnections,
+        engine: &Engine,
     ) -> Result<(), PeerConnectionError> {
         let now = Instant::now();
         let mut delivery = ResultDelivery::default();
@@ -411,6 +441,9 @@ impl RequestPipeline {
             let reply = &self.input[used..used + len];
             used += len;
             if reply.starts_with(b">") {
+                if let Some(relay) = connection.options.relay {
+                    relaying::receive(engine, relay, reply);
+                }
                 continue;
             }
             self.last_reply = now;
@@ -446,6 +479,9 @@ impl RequestPipeline {
                     connection.note_refusal(answer);
                 }
                 delivery.complete(answer, result);
+            } else if connection.options.relay.is_some() && reply.starts_with(b"-") {
+                // The node has not taken what the relay asks for. The next connection asks again.
+                return Err(LinkError::Rejected(String::from_utf8_lossy(&reply[1..]).trim_end().to_owned()).into());
             }
             if answered.is_last {
                 connection.keep_idle(idle);
@@ -477,7 +513,7 @@ impl RequestPipeline {
             return Some(PeerConnectionError::NotPrimary);
         }
         let silent_max = Duration::from_millis(engine.cluster.forward_timeout_ms());
-        let may_block = connection.is_dedicated && self.interest == ResultInterest::Wanted;
+        let may_block = connection.is_dedicated && !front.request.is_brief && self.interest == ResultInterest::Wanted;
         (!may_block && silent > silent_max).then_some(PeerConnectionError::Silent(silent_max))
     }
 
@@ -496,6 +532,12 @@ impl RequestPipeline {
             }
         }
     }
+}
+
+/// The user of the client whose invalidations a connection relays. Another user needs a new connection.
+fn relayed_user(connection: &PeerConnection, engine: &Engine) -> Option<Box<[u8]>> {
+    let Some(Relay::Tracking { number }) = connection.options.relay else { return None };
+    Some(engine.relays.tracking(number)?.client.names().user)
 }
 
 /// The result of a request for a database that the other node does not have.

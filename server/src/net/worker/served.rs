@@ -111,6 +111,7 @@ async fn serve_open(served: Rc<RefCell<ServedConnection>>, client: Arc<Client>, 
         }
         transactions::stop_remote_watch(&mut connection.session);
         connection.session.release_remote_leases(&worker.engine);
+        connection.session.leave_pubsub(&worker.engine);
         if let Some(forwarding) = &mut connection.session.forwarding {
             worker.peer_connections.borrow_mut().send(forwarding.take_outgoing(), worker.number, &worker.engine);
         }
@@ -346,7 +347,8 @@ impl ServedConnection {
     #[cold]
     fn start_move(&mut self, to: usize) -> bool {
         let session = &self.connection.session;
-        if !self.connection.is_idle() || session.is_subscriber() || session.is_monitor() {
+        let has_relay = session.client.tracked.relay() != 0;
+        if !self.connection.is_idle() || session.is_subscriber() || session.is_monitor() || has_relay {
             return false;
         }
         // The reference is dead once the node is stopping.

@@ -16,6 +16,19 @@ pub fn start(start_node: fn(&[(&str, &str)]) -> Node, flags: &[(&str, &str)]) ->
     nodes
 }
 
+/// Like [`start`], and adds a replica of the first node, which comes last.
+pub fn start_with_replica(start_node: fn(&[(&str, &str)]) -> Node, flags: &[(&str, &str)]) -> [Node; 3] {
+    let flags = [flags, &[("--cluster-node-timeout", "60000"), ("--repl-diskless-sync-delay", "0")]].concat();
+    let mut nodes = found_by_commands(start_node, &flags, ["2000 16383", "0 1999", ""]);
+    let primary = nodes[0].text("CLUSTER MYID");
+    wait_until("the replica knows its primary", || !nodes[2].call(&format!("CLUSTER REPLICATE {primary}")).is_error());
+    wait_until("the replica is in sync", || nodes[2].info("master_link_status").as_deref() == Some("up"));
+    for node in &mut nodes {
+        node.call("CONFIG SET routing redirect");
+    }
+    nodes
+}
+
 /// Whether a step needs several databases, which only Larder has in a cluster. Payloads are compared in one.
 pub fn needs_databases(step: &ScriptStep) -> bool {
     step.requests().iter().any(|(_, words)| {
@@ -31,6 +44,13 @@ pub fn queues_flush(step: &ScriptStep, has_transaction: impl Fn(usize) -> bool) 
     let begins_one = requests.iter().any(|(_, words)| is(words, "MULTI"));
     let is_flush = |words| ["FLUSHALL", "FLUSHDB"].iter().any(|name| is(words, name));
     requests.iter().any(|(client, words)| is_flush(words) && (begins_one || has_transaction(*client)))
+}
+
+/// Whether a step lists or closes the connections between a primary and its replica.
+pub fn uses_replication_links(step: &ScriptStep) -> bool {
+    step.requests()
+        .iter()
+        .any(|(_, words)| is(words, "CLIENT") && words.iter().any(|word| word == b"replica" || word == b"master"))
 }
 
 /// Whether a step asks for the ids, ports or counters of the cluster, which differ between any two.

@@ -28,7 +28,8 @@ pub fn is_same(words: &Words, ours: &Reply, theirs: &Reply) -> bool {
         (b"time", _, Reply::Array(_), Reply::Array(_)) => true,
         // Each server has its own replication offset. That of the reference may grow without a replica.
         (b"role", _, Reply::Array(ours), Reply::Array(theirs)) => {
-            ours.len() == theirs.len() && ours.first() == theirs.first() && ours.last() == theirs.last()
+            let state = if ours.len() == 5 { 3 } else { 2 };
+            ours.len() == theirs.len() && ours.first() == theirs.first() && ours.get(state) == theirs.get(state)
         }
         (b"keys" | b"hkeys" | b"hvals", ..) => is_reordered(ours, theirs),
         (b"smembers" | b"sinter" | b"sunion" | b"sdiff", ..) => is_reordered(ours, theirs),

@@ -42,6 +42,18 @@ const DIVERGENCES: &[IntendedDifference] = &[
     IntendedDifference { call: "exec sort*", ours: "*", theirs: STALE_ERRNO, reason: TAKES_STALE_ERRNO },
     IntendedDifference { call: "exec", ours: "[*", theirs: STALE_ERRNO_IN_EXEC, reason: TAKES_STALE_ERRNO },
     IntendedDifference {
+        call: "exec sort*",
+        ours: "ERR * option of SORT denied in Cluster mode *",
+        theirs: "*",
+        reason: "on forward-port, a pattern of SORT may name keys of other shards",
+    },
+    IntendedDifference {
+        call: "xread *block *",
+        ours: "*",
+        theirs: "WRONGTYPE *",
+        reason: "on forward-port, the shard that wakes a reader does not see what has become of the others' keys",
+    },
+    IntendedDifference {
         call: "exec eval* \\#!lua*",
         ours: "*",
         theirs: "ERR Script attempted to access keys that do not hash to the same slot*",

@@ -1,14 +1,15 @@
 //! Runs a script on Larder and the reference, and compares their replies.
 
 use crate::differential::compare::{is_equivalent_text, is_same};
+use crate::differential::forwarded::{self, Shards};
 use crate::differential::groups::Group;
-use crate::differential::intended::is_intended_divergence;
+use crate::differential::intended::{self, is_intended_divergence};
 use crate::differential::script::{CLIENTS, ScriptStep, is};
-use crate::differential::side::{ComparedServer, LISTENER, Unresponsive};
+use crate::differential::side::{ComparedServer, LISTENER, Unresponsive, is_brief};
 use crate::differential::words::Words;
 use crate::differential::{clocks, cluster, keyspace, random_replies};
 use larder_client::resp::Reply;
-use larder_tests::{Node, render};
+use larder_tests::{Node, render, split, wait_until};
 
 /// Steps after which everything that is stored, and what was published, is compared.
 const COMPARE_EVERY: usize = 250;
@@ -36,6 +37,8 @@ pub struct Servers {
     theirs: ComparedServer,
     /// The other nodes of their clusters, if they are in any.
     peers: Vec<Node>,
+    /// The shards behind our server, if it is compared on `forward-port`.
+    shards: Option<Shards>,
     /// The queued requests of each connection's transaction.
     queues: Vec<Option<Vec<Words>>>,
     /// Which connections have subscribed to anything.
@@ -69,20 +72,40 @@ impl Mismatch {
 impl Servers {
     /// Starts both.
     pub fn start() -> Self {
-        Self::of(Node::start_with(FLAGS), Node::redis_8(FLAGS), Vec::new())
+        Self::of(ComparedServer::new(Node::start_with(FLAGS)), ComparedServer::new(Node::redis_8(FLAGS)), Vec::new())
     }
 
     /// Starts both as nodes of a cluster.
     pub fn start_clusters() -> Self {
         let [ours, our_peer] = cluster::start(Node::start_with, FLAGS);
         let [theirs, their_peer] = cluster::start(Node::redis_8, FLAGS);
-        Self::of(ours, theirs, vec![our_peer, their_peer])
+        Self::of(ComparedServer::new(ours), ComparedServer::new(theirs), vec![our_peer, their_peer])
     }
 
-    fn of(ours: Node, theirs: Node, peers: Vec<Node>) -> Self {
-        let [ours, theirs] = [ours, theirs].map(ComparedServer::new);
+    /// Starts both as replicas in a cluster.
+    pub fn start_cluster_replicas() -> Self {
+        let mut peers = Vec::new();
+        let [ours, theirs] = [Node::start_with, Node::redis_8].map(|start_node| {
+            let [primary, other, replica] = cluster::start_with_replica(start_node, FLAGS);
+            let mut side = ComparedServer::new(replica);
+            side.primary = Some(primary.connect());
+            peers.extend([primary, other]);
+            side
+        });
+        Self::of(ours, theirs, peers)
+    }
+
+    /// Starts three shards that are compared on `forward-port`, and a single reference.
+    pub fn start_forwarded(is_through_replica: bool) -> Self {
+        let (shards, node, address) = Shards::start(FLAGS, is_through_replica);
+        let theirs = ComparedServer::new(Node::redis_8(FLAGS));
+        Self { shards: Some(shards), ..Self::of(ComparedServer::at(node, address), theirs, Vec::new()) }
+    }
+
+    fn of(ours: ComparedServer, theirs: ComparedServer, peers: Vec<Node>) -> Self {
+        let (queues, subscribed) = (Vec::new(), Vec::new());
         let mut servers =
-            Self { ours, theirs, peers, queues: Vec::new(), subscribed: Vec::new(), listens: false, compresses: false };
+            Self { ours, theirs, peers, shards: None, queues, subscribed, listens: false, compresses: false };
         SETTINGS.iter().for_each(|(name, value)| servers.set(name, value));
         servers
     }
@@ -128,7 +151,7 @@ impl Servers {
 
     /// Gives our server a rule that applies to none of the keys, or removes it. Nothing else may depend on it.
     pub fn set_foreign_rule(&mut self, is_wanted: bool) {
-        let node = self.ours.node();
+        let node = self.ours.writer();
         let knows_rules =
             node.call("COMMAND INFO CACHE.RULE").as_slice().is_some_and(|entries| entries[0] != Reply::Null);
         match is_wanted {
@@ -140,7 +163,7 @@ impl Servers {
 
     /// The reference's DUMP payloads for every encoding.
     pub fn payloads(&mut self, groups: &[&Group]) -> Vec<Vec<u8>> {
-        keyspace::payloads(self.theirs.node(), groups)
+        keyspace::payloads(self.theirs.writer(), groups)
     }
 
     /// Runs a script on empty servers until it ends, a reply differs, or they diverge as intended.
@@ -163,6 +186,11 @@ impl Servers {
     fn step(&mut self, step: &ScriptStep) -> Option<Mismatch> {
         let is_wide = || cluster::queues_flush(step, |client| self.queues[client].is_some());
         if !self.peers.is_empty() && (cluster::needs_databases(step) || cluster::describes_nodes(step) || is_wide()) {
+            return None;
+        }
+        let has_replica = self.shards.is_some() || self.ours.primary.is_some();
+        if self.shards.is_some() && forwarded::is_left_out(step) || has_replica && cluster::uses_replication_links(step)
+        {
             return None;
         }
         if self.compresses {
@@ -189,6 +217,17 @@ impl Servers {
         if self.queues[client].is_some() && requests.iter().any(|words| self.is_never_queued(client, words)) {
             return None;
         }
+        // Messages of other shards may still be on their way.
+        let changes_messages =
+            |words: &Words| is_subscription(words) || ["RESET", "QUIT", "HELLO"].iter().any(|name| is(words, name));
+        if self.shards.is_some() && requests.iter().any(changes_messages) {
+            if !is_alone {
+                return requests.iter().find_map(|words| self.batch(client, std::slice::from_ref(words)));
+            }
+            if let Some(mismatch) = self.compare_messages() {
+                return Some(mismatch);
+            }
+        }
         if is_alone && may_wait(&requests[0]) && self.queues[client].is_none() {
             return self.waiting(&[(client, requests[0].clone())]);
         }
@@ -196,9 +235,19 @@ impl Servers {
             return self.subscription(client, &requests[0]);
         }
         self.ours.send(client, requests);
-        self.theirs.send(client, requests);
+        if self.shards.is_none() {
+            self.theirs.send(client, requests);
+        }
         for words in requests {
-            let (ours, theirs) = (self.ours.receive(client), self.theirs.receive(client));
+            let ours = self.ours.receive(client);
+            if self.shards.is_some() {
+                if intended::count(ours.as_ref().and_then(forwarded::refusal)) {
+                    self.imitate_refusal(client, words);
+                    continue;
+                }
+                self.theirs.send(client, std::slice::from_ref(words));
+            }
+            let theirs = self.theirs.receive(client);
             let (Some(ours), Some(theirs)) = (&ours, &theirs) else {
                 let text = |reply: Option<Reply>| reply.map_or_else(|| "(no reply)".to_owned(), |reply| render(&reply));
                 return Some(Mismatch { words: words.clone(), ours: text(ours), theirs: text(theirs) });
@@ -217,9 +266,25 @@ impl Servers {
         None
     }
 
+    /// Leaves the reference in the state that our server is in after it has refused a request.
+    fn imitate_refusal(&mut self, client: usize, words: &Words) {
+        if self.queues[client].is_some() && is(words, "EXEC") {
+            self.theirs.call(client, &split("DISCARD"));
+            self.queues[client] = None;
+        } else if self.queues[client].is_some() {
+            self.theirs.call(client, &split("nonsense"));
+        }
+    }
+
     fn silent(&mut self, client: usize, requests: &[Words]) -> Option<Mismatch> {
         // In these states, the number of replies would differ from that of the requests.
         if self.queues[client].is_some() || self.subscribed[client] || requests.iter().any(must_run_alone) {
+            return None;
+        }
+        // A refusal would go unnoticed.
+        if let Some(shards) = &mut self.shards
+            && (shards.of(&requests[1]).len() != 1 || is(&requests[1], "WATCH"))
+        {
             return None;
         }
         self.ours.send(client, requests);
@@ -235,6 +300,9 @@ impl Servers {
 
     /// Runs blocking commands and writes, then unblocks the clients that still wait.
     fn waiting(&mut self, events: &[(usize, Words)]) -> Option<Mismatch> {
+        if self.shards.is_some() {
+            return self.waiting_on_shards(events);
+        }
         let mut waiters: Vec<(usize, &Words)> = Vec::new();
         for (client, words) in events {
             if waiters.iter().any(|(waiter, _)| waiter == client) {
@@ -261,6 +329,65 @@ impl Servers {
             }
         }
         self.wake(&waiters)
+    }
+
+    /// Like [`Servers::waiting`]. A shard blocks and serves a client a moment later than the compared node shows, so each event
+    /// waits for the effects of the last. Only one client blocks at a time, as shards have no common order of waiters.
+    fn waiting_on_shards(&mut self, events: &[(usize, Words)]) -> Option<Mismatch> {
+        let mut waiter: Option<(usize, &Words)> = None;
+        for (client, words) in events {
+            let blocks = may_wait(words) && self.queues[*client].is_none();
+            if waiter.is_some_and(|(waiting, _)| waiting == *client || blocks) {
+                continue;
+            }
+            if !blocks {
+                if let Some(mismatch) = self.batch(*client, std::slice::from_ref(words)) {
+                    return Some(mismatch);
+                }
+            } else {
+                match self.block_on_shards(*client, words) {
+                    Ok(true) => waiter = Some((*client, words)),
+                    Ok(false) => {}
+                    Err(mismatch) => return Some(mismatch),
+                }
+            }
+            if let Some((client, words)) = waiter.take_if(|(client, _)| !self.theirs.is_waiting(*client)) {
+                let (ours, theirs) = (self.ours.receive(client).unwrap_or(Reply::Null), self.theirs.receive(client)?);
+                if !is_same(words, &ours, &theirs) {
+                    return Some(Mismatch::new(words, &ours, &theirs));
+                }
+            }
+        }
+        self.wake(waiter.as_slice())
+    }
+
+    /// Sends a command that may block to both servers. Returns whether it has blocked.
+    fn block_on_shards(&mut self, client: usize, words: &Words) -> Result<bool, Mismatch> {
+        let shards = self.shards.as_mut().expect("the caller has checked");
+        wait_until("no shard has a waiter", || (0..3).all(|shard| shards.waiters(shard) == 0));
+        self.ours.send(client, std::slice::from_ref(words));
+        let mut ours = None;
+        let owners = shards.of(words);
+        wait_until("the command is answered, or blocks on its shards", || {
+            ours = self.ours.receive_if_ready(client);
+            ours.is_some() || !is_brief(words) && owners.iter().all(|shard| shards.waiters(*shard) > 0)
+        });
+        if intended::count(ours.as_ref().and_then(forwarded::refusal)) {
+            return Ok(false);
+        }
+        self.theirs.send(client, std::slice::from_ref(words));
+        let theirs = self.theirs.receive_or_wait(client, words).unwrap_or_default();
+        if theirs.is_some() && ours.is_none() {
+            ours = self.ours.receive(client);
+        }
+        match (ours, theirs) {
+            (None, None) => Ok(true),
+            (Some(ours), Some(theirs)) if is_same(words, &ours, &theirs) => Ok(false),
+            (ours, theirs) => {
+                let text = |reply: Option<Reply>| reply.map_or_else(|| "(blocked)".to_owned(), |reply| render(&reply));
+                Err(Mismatch { words: words.clone(), ours: text(ours), theirs: text(theirs) })
+            }
+        }
     }
 
     fn wake(&mut self, waiters: &[(usize, &Words)]) -> Option<Mismatch> {
@@ -297,7 +424,11 @@ impl Servers {
         listeners.into_iter().find_map(|client| {
             let theirs = self.theirs.messages(client, 0);
             let ours = self.ours.messages(client, theirs.len());
-            let [ours, theirs] = [ours, theirs].map(of_scripts);
+            let [mut ours, mut theirs] = [ours, theirs].map(of_scripts);
+            if self.shards.is_some() {
+                forwarded::sort_by_subject(&mut ours);
+                forwarded::sort_by_subject(&mut theirs);
+            }
             first_mismatch(client, &in_order(ours), &in_order(theirs))
         })
     }

@@ -6,6 +6,7 @@ use larder_client::connection::Error;
 use larder_client::resp::{Reply, encode_request};
 use larder_tests::{Node, TestClient, WAIT_MAX, render, split};
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 /// The connection that subscribes to keyspace events. Lower indexes belong to the script.
@@ -16,6 +17,11 @@ pub struct Unresponsive;
 
 pub struct ComparedServer {
     node: Node,
+    address: SocketAddr,
+    /// A connection to that address, for settings.
+    settings: TestClient,
+    /// A connection to the node's primary, if it is a replica that refuses writes.
+    pub primary: Option<TestClient>,
     /// A control connection that scripts do not use.
     pub control: TestClient,
     sessions: Vec<ScriptConnection>,
@@ -32,25 +38,39 @@ struct ScriptConnection {
 
 impl ComparedServer {
     pub fn new(node: Node) -> Self {
-        let control = node.connect();
-        Self { node, control, sessions: Vec::new() }
+        let address = node.address();
+        Self::at(node, address)
+    }
+
+    /// A node that is compared on one of its other ports.
+    pub fn at(node: Node, address: SocketAddr) -> Self {
+        let (settings, control) = (node.connect_to(address), node.connect_to(address));
+        Self { node, address, settings, primary: None, control, sessions: Vec::new() }
     }
 
     /// The server's own connection, for settings.
     pub fn node(&mut self) -> &mut TestClient {
-        &mut self.node
+        &mut self.settings
     }
 
-    /// Resets the data and connections. With `listens`, one connection subscribes to all events.
+    /// The connection that accepts writes.
+    pub fn writer(&mut self) -> &mut TestClient {
+        self.primary.as_mut().unwrap_or(&mut self.settings)
+    }
+
+    /// Resets the data and connections. With `listens`, one connection subscribes to all events and channels.
     pub fn clear(&mut self, listens: bool) {
         self.sessions.clear();
-        self.node.check("FLUSHALL", "OK");
-        self.node.check("FUNCTION FLUSH", "OK");
-        self.sessions = (0..=LISTENER).map(|_| ScriptConnection::new(self.node.connect())).collect();
+        self.writer().check("FLUSHALL", "OK");
+        self.writer().check("FUNCTION FLUSH", "OK");
+        self.settings.check("SCRIPT FLUSH", "OK");
+        if let Some(primary) = &mut self.primary {
+            primary.check("WAIT 1 0", "1");
+        }
+        self.sessions = (0..=LISTENER).map(|_| ScriptConnection::new(self.node.connect_to(self.address))).collect();
         if listens {
-            let all = split("PSUBSCRIBE __key*__:*");
-            self.send(LISTENER, &[all]);
-            self.receive(LISTENER);
+            self.call(LISTENER, &split("PSUBSCRIBE __key*__:*"));
+            self.call(LISTENER, &split("PSUBSCRIBE [^_]*"));
         }
     }
 
@@ -67,6 +87,11 @@ impl ComparedServer {
         self.sessions[client].receive().ok()
     }
 
+    /// The next reply, if it arrives within a moment.
+    pub fn receive_if_ready(&mut self, client: usize) -> Option<Reply> {
+        self.sessions[client].receive_within(Duration::from_millis(1))
+    }
+
     pub fn call(&mut self, client: usize, words: &Words) -> Option<Reply> {
         self.send(client, std::slice::from_ref(words));
         self.receive(client)
@@ -75,7 +100,7 @@ impl ComparedServer {
     /// Expects the connection to end, and opens another in its place.
     pub fn reopen(&mut self, client: usize) {
         while self.sessions[client].receive().is_ok() {}
-        self.sessions[client] = ScriptConnection::new(self.node.connect());
+        self.sessions[client] = ScriptConnection::new(self.node.connect_to(self.address));
     }
 
     /// Sends a request that may have any number of replies, and returns all of them.
@@ -105,7 +130,7 @@ impl ComparedServer {
         Err(Unresponsive)
     }
 
-    fn is_waiting(&mut self, client: usize) -> bool {
+    pub fn is_waiting(&mut self, client: usize) -> bool {
         let line = self.control.text(&format!("CLIENT LIST ID {}", self.sessions[client].id));
         line.split(' ').any(|field| field.strip_prefix("flags=").is_some_and(|flags| flags.contains('b')))
     }
@@ -216,7 +241,7 @@ fn is_message(reply: &Reply) -> bool {
 }
 
 /// Whether a blocking command has a timeout that could end while its step runs. Mutations may move any word there.
-fn is_brief(words: &Words) -> bool {
+pub fn is_brief(words: &Words) -> bool {
     let (timeout, per_second) = if is(words, "XREAD") || is(words, "XREADGROUP") {
         let options = words.windows(2).take_while(|pair| !is(pair, "STREAMS"));
         (options.filter(|pair| is(pair, "BLOCK")).last().map(|pair| &pair[1]), 1_000.0)

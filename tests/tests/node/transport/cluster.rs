@@ -267,3 +267,18 @@ fn migrate_uses_tls_with_tls_cluster() {
     source.check(&format!("MIGRATE 127.0.0.1 {port} long 0 15000"), "OK");
     target.check("STRLEN long", "1000000");
 }
+
+#[test]
+fn the_forward_port_with_tls_covers_all_shards() {
+    let mut cluster = TlsCluster::prepare("forward-tls", 3, TestLoad::Waiting);
+    let port = free_port();
+    cluster.nodes.set(0, "--forward-tls-port", &port);
+    cluster.found(3, &format!("{ONLY_TLS} --cluster-replicas 0 --routing redirect"));
+    let mut connection = cluster.certificates.open(&port, Some(&cluster.own)).unwrap();
+    let mut call = |line: &str| larder_tests::render(&connection.call(&larder_tests::split(line)).unwrap());
+    assert_eq!(call("MSET a 1 b 2 c 3"), "OK");
+    assert_eq!(call("DBSIZE"), "3");
+    assert!(call("INFO server").contains("redis_mode:standalone"));
+    assert_eq!(call("FLUSHALL"), "OK");
+    assert_eq!(call("EXISTS a b c"), "0");
+}

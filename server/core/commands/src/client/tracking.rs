@@ -77,18 +77,29 @@ pub const TRACKING: Command = Command {
 
 fn tracking(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let status = args.word()?;
-    let options = TrackingArgs::parse(cx, args)?;
     if status.eq_ignore_ascii_case(b"ON") {
-        options.check(cx)?;
-        enable_tracking(cx, options);
-    } else if status.eq_ignore_ascii_case(b"OFF") {
+        turn_on(cx, args)?;
+    } else {
+        TrackingArgs::parse(cx, args)?;
+        if !status.eq_ignore_ascii_case(b"OFF") {
+            return Err(ErrorReply::Syntax);
+        }
         tracking::stop(cx.engine, &cx.session.client);
         cx.session.tracking = None;
-    } else {
-        return Err(ErrorReply::Syntax);
     }
     cx.reply.ok();
     REPLIED
+}
+
+/// Turns tracking on, with the options in the remaining arguments.
+pub fn turn_on(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Result<(), ErrorReply> {
+    let options = TrackingArgs::parse(cx, args)?;
+    options.check(cx)?;
+    enable_tracking(cx, options);
+    if cx.session.relay_tracking(cx.engine, cx.reply) {
+        tracking::send_keys(cx.engine, &cx.session.client, None);
+    }
+    Ok(())
 }
 
 /// The options after `ON` or `OFF`.
@@ -183,7 +194,9 @@ fn overlapping(one: &[u8], which: &[u8], other: &[u8]) -> ErrorReply {
 
 fn enable_tracking(cx: &mut Ctx<'_>, options: TrackingArgs<'_>) {
     let id = cx.session.client.id;
+    let is_relayed = cx.session.is_on_forward_port(cx.engine);
     let tracking = cx.session.tracking.get_or_insert_with(Box::<TrackingOptions>::default);
+    tracking.is_relayed = is_relayed;
     tracking.opt_in = options.opt_in;
     tracking.opt_out = options.opt_out;
     let mut is_new = false;

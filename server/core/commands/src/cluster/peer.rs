@@ -2,7 +2,7 @@
 //! connection sends for a client that waits for data on several nodes. `CLUSTER POSITION`: what replicas ask for to know how
 //! current their data are.
 
-use super::{Args, BlockedOn, BlockingWait, Ctx, ErrorReply, Outcome, REPLIED, view};
+use super::{Args, BlockedOn, BlockingWait, Command, Ctx, ErrorReply, Outcome, REPLIED, ROW, SINCE_LARDER, view};
 use larder_cluster::bus::{ProofPurpose, verify_peer_proof};
 use larder_cluster::id::Id;
 use larder_engine::blocking::parse_timeout_millis;
@@ -12,6 +12,20 @@ use larder_store::Key;
 use larder_types::list::List;
 use larder_types::zset::ZSet;
 use std::sync::atomic::Ordering::Relaxed;
+
+/// The defaults of a subcommand that only other nodes send.
+pub const INTERNAL: Command = Command { since: SINCE_LARDER, ..ROW };
+
+/// Refuses a command that only runs on a connection from another node.
+pub fn require_forwarder(cx: &Ctx<'_>) -> Result<ForwardedClients, ErrorReply> {
+    match cx.session.kind {
+        SessionKind::Forwarder(clients) => Ok(clients),
+        _ => Err(ErrorReply::owned(format!(
+            "ERR CLUSTER {} requires CLUSTER FORWARD on the same connection",
+            cx.command.name
+        ))),
+    }
+}
 
 /// Parses `node-id proof`. Returns whether it proves that the peer is a node of the cluster.
 ///
@@ -53,7 +67,7 @@ pub fn forward(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     if !is_authenticated(cx, args, ProofPurpose::Forward)? {
         return Err(ErrorReply::text("ERR only nodes of the cluster can forward commands"));
     }
-    let mut clients = ForwardedClients { node, ..forwarded_clients(cx).unwrap_or_default() };
+    let mut clients = ForwardedClients { node, ..require_forwarder(cx).unwrap_or_default() };
     if let Some(user) = args.peek() {
         clients.are_one_user = true;
         cx.session.client.change_names(|names| names.user = user.into());
@@ -66,8 +80,7 @@ pub fn forward(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
 
 /// `CLUSTER MAXREPLY bytes`: the clients of a forwarding connection have a user with this `max-reply-memory`.
 pub fn limit_replies(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
-    let clients = forwarded_clients(cx)
-        .ok_or(ErrorReply::text("ERR CLUSTER MAXREPLY requires CLUSTER FORWARD on the same connection"))?;
+    let clients = require_forwarder(cx)?;
     let reply_bytes_max = u64::try_from(args.int()?).map_err(|_| ErrorReply::NotInteger)?;
     cx.session.kind = SessionKind::Forwarder(ForwardedClients { reply_bytes_max, ..clients });
     cx.reply.ok();
@@ -77,16 +90,11 @@ pub fn limit_replies(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
 /// `CLUSTER RESEND`: the commands that follow may still run. Once this node holds or refuses one, the rest are
 /// [returned](AfterInterruption).
 pub fn resend(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
-    let clients = forwarded_clients(cx)
-        .ok_or(ErrorReply::text("ERR CLUSTER RESEND requires CLUSTER FORWARD on the same connection"))?;
+    let clients = require_forwarder(cx)?;
     cx.session.kind =
         SessionKind::Forwarder(ForwardedClients { after_interruption: AfterInterruption::Return, ..clients });
     cx.reply.ok();
     REPLIED
-}
-
-fn forwarded_clients(cx: &Ctx<'_>) -> Option<ForwardedClients> {
-    if let SessionKind::Forwarder(clients) = cx.session.kind { Some(clients) } else { None }
 }
 
 /// `CLUSTER PEER node-id proof`: the connection belongs to a node that follows the writes of this one, or asks on behalf of a

@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 /// The topology together with the health of its nodes.
@@ -382,8 +383,8 @@ pub fn cluster_info_text(engine: &Engine, view: Arc<ClusterView>) -> String {
         ("cluster_size", owners.len() as u64),
         ("cluster_current_epoch", topology.epoch()),
         ("cluster_my_epoch", status.view.own_shard().map_or(0, |shard| shard.epoch)),
-        ("cluster_stats_messages_sent", 0),
-        ("cluster_stats_messages_received", 0),
+        ("cluster_stats_messages_sent", engine.cluster.bus.messages_sent.load(Relaxed)),
+        ("cluster_stats_messages_received", engine.cluster.bus.messages_received.load(Relaxed)),
         ("total_cluster_links_buffer_limit_exceeded", 0),
         ("cluster_voters", availability.control.voters.len() as u64),
         ("cluster_voters_reachable", availability.reachable_voters() as u64),
@@ -400,20 +401,20 @@ pub fn cluster_info_text(engine: &Engine, view: Arc<ClusterView>) -> String {
     text
 }
 
-/// `CLUSTER LINKS`: one link in each direction for every reachable node. Buffers are not measured.
+/// `CLUSTER LINKS`. Nodes link only to those that they have messages for. Buffers are not measured.
 pub fn links(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
-    let status = ClusterStatus::new(cx)?;
-    let is_linked = |id: &&Id| **id != status.view.me && status.health(**id).is_up();
-    let others: Vec<&Id> = status.view.topology.nodes().keys().filter(is_linked).collect();
-    cx.reply.array(2 * others.len());
-    for (id, direction) in others.iter().flat_map(|id| [(id, "to"), (id, "from")]) {
+    view(cx)?;
+    let links = cx.engine.cluster.bus.links.lock().clone();
+    cx.reply.array(links.len());
+    for link in links.values() {
         cx.reply.map(6);
-        for (name, text) in [("direction", direction), ("node", &id.to_string())] {
+        let direction = if link.is_incoming { "from" } else { "to" };
+        for (name, text) in [("direction", direction), ("node", &link.node.to_string())] {
             cx.reply.text(name);
             cx.reply.text(text);
         }
         cx.reply.text("create-time");
-        cx.reply.int(0);
+        cx.reply.int(link.opened_ms as i64);
         cx.reply.text("events");
         cx.reply.text("r");
         for name in ["send-buffer-allocated", "send-buffer-used"] {

@@ -8,6 +8,7 @@ use larder_engine::dump::dump_payload;
 use larder_operations::key_events::EmitEvents;
 use larder_operations::recording::Replicate;
 use larder_persist::rdb::{self, RdbValue, RdbVersion, RestoreError};
+use larder_request::words::RequestWords;
 use larder_store::pieces::PIECES_MAX;
 use larder_store::record::EXPIRY_MAX;
 use larder_store::{Key, NewValue};
@@ -67,6 +68,13 @@ pub const RESTORE_ASKING: Command = Command {
 };
 
 fn restore(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    restore_key(cx, args, "restore")?;
+    cx.reply.ok();
+    REPLIED
+}
+
+/// Does what a `RESTORE` with these arguments does, and publishes `event` for it.
+pub fn restore_key(cx: &mut Ctx<'_>, args: &mut Args<'_>, event: &'static str) -> Result<(), ErrorReply> {
     let key = args.key()?;
     let (ttl, payload) = (args.word()?, args.word()?);
     let options = RestoreOptions::parse(args)?;
@@ -85,8 +93,10 @@ fn restore(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let old_value = ReplacedValue::of(cx, key);
     let complete = if cx.is_recorded() { complete_stream(&value) } else { None };
     // The new value does not inherit the access history of the old one, so the eviction policy has to see a new key.
-    let replaced = cx.store.remove(key);
-    if expiry.is_some_and(|expiry| has_passed(expiry, cx.due_ms())) {
+    // To a lease, removing a missing key would be a deletion during the load.
+    let has_expired = expiry.is_some_and(|expiry| has_passed(expiry, cx.due_ms()));
+    let replaced = (has_expired || cx.store.entry(key).is_some()) && cx.store.remove(key);
+    if has_expired {
         if replaced {
             cx.event(EventClass::Generic, "del", key.bytes);
             cx.replicate(&[b"DEL", key.bytes]);
@@ -99,28 +109,28 @@ fn restore(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
             RdbValue::String(text) => cx.store.set(key, NewValue::Set(&text), expiry),
         }
         options.apply(cx, key);
-        cx.event(EventClass::Generic, "restore", key.bytes);
+        cx.event(EventClass::Generic, event, key.bytes);
         old_value.notify(cx, cx.session.db, key);
         if let Some((payload, fields)) = replicated {
-            replicate_restore(cx, key, (&payload, complete.as_deref()), &options, expiry);
+            replicate_restore(cx, args.words(), key, (&payload, complete.as_deref()), &options, expiry);
             fields.iter().for_each(|(&at, fields)| replicate_field_expiry(cx, key, at, fields));
         }
     }
-    cx.reply.ok();
-    REPLIED
+    Ok(())
 }
 
 /// Replicates the restored value with an absolute expiry, in a format that replicas of other versions can read. Those
 /// that can read the `complete` payload then replace the value by it.
 fn replicate_restore(
     cx: &Ctx<'_>,
+    words: RequestWords<'_>,
     key: Key<'_>,
     (payload, complete): (&[u8], Option<&[u8]>),
     options: &RestoreOptions,
     expiry: Option<u64>,
 ) {
     let mut digits = Digits::new();
-    let mut words: Vec<&[u8]> = cx.words.iter().collect();
+    let mut words: Vec<&[u8]> = words.iter().collect();
     words[3] = payload;
     if let Some(expiry) = expiry {
         words[2] = digits.format(expiry).as_bytes();

@@ -146,7 +146,7 @@ pub const RANDOMKEY: Command = Command {
     summary: "Returns a random key.",
     flags: Flags::READONLY,
     tips: &["request_policy:all_shards", "response_policy:special", "nondeterministic_output"],
-    fan_out: Some(FanOut::AllShards(ReplyMerge::FirstNonNull)),
+    fan_out: Some(FanOut::AllShards(ReplyMerge::AnyNonNull)),
     databases: DatabaseArgs::Selected,
     ..super::GENERIC
 };

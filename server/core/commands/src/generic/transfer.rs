@@ -2,6 +2,7 @@
 
 use crate::key_type::ReplacedValue;
 use crate::*;
+use larder_engine::row::{FanOut, TransferKind};
 use larder_operations::databases;
 use larder_operations::key_events::EmitEvents;
 use larder_store::DetachedValue;
@@ -18,6 +19,7 @@ pub const RENAME: Command = Command {
     args: &[key("key", KeyAccess::Delete), key("newkey", KeyAccess::Write)],
     flags: Flags::WRITE.union(Flags::RELOCATES_KEY),
     spec_flags: KeySpecFlags::Each(&[OLD_NAME, &["OW", "update"]]),
+    fan_out: Some(FanOut::Transfer(TransferKind::Rename)),
     ..super::GENERIC
 };
 
@@ -27,6 +29,7 @@ pub const RENAMENX: Command = Command {
     summary: "Renames a key unless the new name exists.",
     flags: Flags::WRITE.union(Flags::FAST).union(Flags::RELOCATES_KEY),
     spec_flags: KeySpecFlags::Each(&[OLD_NAME, &["OW", "insert"]]),
+    fan_out: Some(FanOut::Transfer(TransferKind::RenameIfNew)),
     ..RENAME
 };
 
@@ -80,22 +83,40 @@ pub const COPY: Command = Command {
     ],
     flags: Flags::WRITE.union(Flags::DENYOOM),
     databases: DatabaseArgs::After("DB"),
+    fan_out: Some(FanOut::Transfer(TransferKind::Copy)),
     ..super::GENERIC
 };
 
+/// The options of `COPY`.
+pub struct CopyOptions {
+    pub db: usize,
+    pub replace: bool,
+}
+
+impl CopyOptions {
+    /// Parses the arguments after the keys.
+    ///
+    /// # Errors
+    ///
+    /// If they are invalid.
+    pub fn parse(engine: &Engine, session: &Session, args: &mut Args<'_>) -> Result<CopyOptions, ErrorReply> {
+        let mut options = CopyOptions { db: session.db, replace: false };
+        while !args.is_empty() {
+            if args.take("REPLACE") {
+                options.replace = true;
+            } else if args.take("DB") {
+                options.db = database(engine, session, args)?;
+            } else {
+                return Err(ErrorReply::Syntax);
+            }
+        }
+        Ok(options)
+    }
+}
+
 fn copy(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let (source, destination) = (args.key()?, args.key()?);
-    let mut db = cx.session.db;
-    let mut replace = false;
-    while !args.is_empty() {
-        if args.take("REPLACE") {
-            replace = true;
-        } else if args.take("DB") {
-            db = database(cx, args)?;
-        } else {
-            return Err(ErrorReply::Syntax);
-        }
-    }
+    let CopyOptions { db, replace } = CopyOptions::parse(cx.engine, cx.session, args)?;
     if db == cx.session.db && source.bytes == destination.bytes {
         return Err(SAME);
     }
@@ -131,7 +152,7 @@ pub const MOVE: Command = Command {
 
 fn move_key(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let key = args.key()?;
-    let (from, to) = (cx.session.db, database(cx, args)?);
+    let (from, to) = (cx.session.db, database(cx.engine, cx.session, args)?);
     if from == to {
         return Err(SAME);
     }
@@ -154,11 +175,11 @@ fn move_key(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
 }
 
 /// Parses the number of a database.
-fn database(cx: &Ctx<'_>, args: &mut Args<'_>) -> Result<usize, ErrorReply> {
+fn database(engine: &Engine, session: &Session, args: &mut Args<'_>) -> Result<usize, ErrorReply> {
     let number = i32::try_from(args.int()?).map_err(|_| {
         ErrorReply::owned(format!("ERR value is out of range, value must between {} and {}", i32::MIN, i32::MAX))
     })?;
-    databases::index(cx.engine, cx.session, number.into())
+    databases::index(engine, session, number.into())
 }
 
 #[cfg(test)]

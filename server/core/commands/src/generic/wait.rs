@@ -21,14 +21,27 @@ pub const WAIT: Command = Command {
 };
 
 fn wait(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
-    let replicas = usize::try_from(args.int()?).unwrap_or(0);
-    let timeout_ms = timeout(args, cx.now_ms())?;
     if cx.session.pending.acks().is_none() {
         refuse_replica(cx)?;
     }
+    let replicas = usize::try_from(args.int()?).unwrap_or(0);
+    let timeout_ms = timeout(args, cx.now_ms())?;
     let Some(offset) = await_acks(cx, AcksNeeded::Replicas(replicas), timeout_ms)? else { return still_waiting(cx) };
+    let start = cx.reply.out.len();
     cx.reply.int(cx.engine.replication.acked_by(offset) as i64);
+    note_confirmation(cx, start);
     REPLIED
+}
+
+/// Keeps the reply at `start`, so that a later `WAIT` for a forwarded write need not ask this shard again.
+fn note_confirmation(cx: &mut Ctx<'_>, start: usize) {
+    let may_forward = cx.engine.cluster.is_on() && !cx.session.is_redirected(cx.engine, &ErrorReply::SlotUnserved);
+    if may_forward && let Some(shard) = cx.engine.cluster.view().shard {
+        let offset = cx.session.client.last_write_offset.load(Relaxed);
+        let written = &mut cx.session.forwarding().written;
+        written.note_local(Some(shard), offset);
+        written.confirm(shard, cx.reply.out.get(start..).unwrap_or_default());
+    }
 }
 
 fn still_waiting(cx: &Ctx<'_>) -> Outcome {
@@ -46,10 +59,14 @@ fn refuse_replica(cx: &Ctx<'_>) -> Result<(), ErrorReply> {
     if !cx.engine.store.is_replica() {
         return Ok(());
     }
+    let name = &cx.command.name;
+    let history = match *name {
+        "WAIT" => "since Redis 4.0 if a replica is configured to be writable (which is not the default) ",
+        _ => "",
+    };
     Err(ErrorReply::owned(format!(
-        "ERR {} cannot be used with replica instances. Please also note that since Redis 4.0 if a replica is configured to \
-         be writable (which is not the default) writes to replicas are just local and are not propagated.",
-        cx.command.name
+        "ERR {name} cannot be used with replica instances. Please also note that {history}writes to replicas are just local \
+         and are not propagated."
     )))
 }
 
@@ -122,9 +139,11 @@ fn wait_aof(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let needed = AcksNeeded::AppendOnlyFiles { is_own: local == 1, replicas };
     let Some(offset) = await_acks(cx, needed, timeout_ms)? else { return still_waiting(cx) };
     let (own, replicas) = cx.engine.replication.synced_by(offset);
+    let start = cx.reply.out.len();
     cx.reply.array(2);
     cx.reply.int(own.into());
     cx.reply.int(replicas as i64);
+    note_confirmation(cx, start);
     REPLIED
 }
 

@@ -87,12 +87,21 @@ fn subscribers(cx: &mut Ctx<'_>, args: &mut Args<'_>, of: fn(&Engine) -> &Channe
 
 const NUMPAT: Command = Command {
     name: "NUMPAT",
+    reach: Some(Reach::AllShards),
     run: numpat,
     summary: "Returns the number of distinct patterns with subscribers.",
     ..INTROSPECTION
 };
 
 fn numpat(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
-    cx.reply.count(cx.engine.pubsub.patterns.len());
+    let mut count = cx.engine.pubsub.patterns.len();
+    if cx.session.is_on_forward_port(cx.engine) {
+        for pattern in cx.engine.relays.remote.patterns() {
+            let mut is_here = false;
+            cx.engine.pubsub.patterns.with_subscribers(&pattern, |_| is_here = true);
+            count += usize::from(!is_here);
+        }
+    }
+    cx.reply.count(count);
     REPLIED
 }

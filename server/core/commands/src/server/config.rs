@@ -92,7 +92,18 @@ const ROW: Command = Command { since: "2.0.0", flags: ADMIN, ..SERVER };
 
 fn get(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let patterns: Vec<&[u8]> = args.rest().collect();
-    let found = settings::matching(cx.engine, &patterns);
+    let mut found = settings::matching(cx.engine, &patterns);
+    let is_standalone = cx.session.is_on_forward_port(cx.engine);
+    for (name, value) in &mut found {
+        // Clients tell the two faces of a cluster apart by these.
+        match *name {
+            "cluster-enabled" if cx.engine.cluster.is_on() => {
+                *value = if is_standalone { "no" } else { "yes" }.to_owned()
+            }
+            "replicaof" | "slaveof" if is_standalone => value.clear(),
+            _ => {}
+        }
+    }
     cx.reply.map(found.len());
     for (name, value) in &found {
         cx.reply.bulk(name_as_asked(name, &patterns));

@@ -237,7 +237,7 @@ fn clients(source: &InfoSource<'_>, fields: &mut InfoText) {
     let clients = source.clients();
     fields.section("Clients");
     fields.put("connected_clients", clients.connected);
-    fields.put("cluster_connections", 0);
+    fields.put("cluster_connections", source.engine.cluster.bus.links.lock().len());
     fields.put("maxclients", source.engine.settings.maxclients());
     fields.put("client_recent_max_input_buffer", clients.input_bytes_max);
     fields.put("client_recent_max_output_buffer", clients.output_bytes_max);

@@ -138,7 +138,7 @@ fn keys(source: &InfoSource<'_>, fields: &mut InfoText) {
     fields.put("larder_saved_ms", loads.saved_ms);
 }
 
-/// Reads and writes of sockets. Larder has no event loop like that of Redis, so the cycle counters are 0.
+/// Reads and writes of sockets. A cycle of the event loop is a round in which a worker runs requests and sends their replies.
 fn loops(source: &InfoSource<'_>, fields: &mut InfoText) {
     let traffic = source.engine.stats.traffic();
     fields.put("total_reads_processed", traffic.reads);
@@ -146,15 +146,13 @@ fn loops(source: &InfoSource<'_>, fields: &mut InfoText) {
     fields.put_all(&[("io_threaded_reads_processed", "0"), ("io_threaded_writes_processed", "0")]);
     fields.put("client_query_buffer_limit_disconnections", source.engine.stats.killed_for_input.load(Relaxed));
     fields.put("client_output_buffer_limit_disconnections", source.engine.stats.killed_for_output.load(Relaxed));
-    fields.put_all(&[
-        ("reply_buffer_shrinks", "0"),
-        ("reply_buffer_expands", "0"),
-        ("eventloop_cycles", "0"),
-        ("eventloop_duration_sum", "0"),
-        ("eventloop_duration_cmd_sum", "0"),
-        ("instantaneous_eventloop_cycles_per_sec", "0"),
-        ("instantaneous_eventloop_duration_usec", "0"),
-    ]);
+    fields.put_all(&[("reply_buffer_shrinks", "0"), ("reply_buffer_expands", "0")]);
+    fields.put("eventloop_cycles", traffic.rounds);
+    fields.put("eventloop_duration_sum", traffic.round_nanos / 1000);
+    fields.put("eventloop_duration_cmd_sum", source.engine.stats.command_micros());
+    let (per_second, micros) = source.engine.stats.recent_rounds();
+    fields.put("instantaneous_eventloop_cycles_per_sec", per_second);
+    fields.put("instantaneous_eventloop_duration_usec", micros);
 }
 
 pub fn commands(source: &InfoSource<'_>, fields: &mut InfoText) {

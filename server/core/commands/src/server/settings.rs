@@ -6,6 +6,7 @@ use larder_config::live::{SettingChange, SettingRejection};
 use larder_config::value::SettingValue;
 use larder_config::{Config, table};
 use larder_engine::aof::AofFolder;
+use larder_engine::keyspace_events::EventsSource;
 use larder_engine::ports::OpenedPort;
 use larder_engine::saving::file_locks::PreparedLocks;
 use larder_operations::{aof, rules, settings, users};
@@ -64,8 +65,15 @@ pub fn set(engine: &Engine, session: &Session, words: &[&[u8]]) -> Result<(), Er
     });
     let notices = notices.map_err(|error| ErrorReply::owned(error.to_string()))?;
     notices.iter().for_each(|notice| tracing::warn!("{notice}"));
+    let sets = |setting| {
+        words.iter().step_by(2).any(|name| table::find(&String::from_utf8_lossy(name)) == table::find(setting))
+    };
+    if sets("notify-keyspace-events") {
+        let is_for_all = session.is_forwarder() || session.is_on_forward_port(engine);
+        engine.events.set_source(if is_for_all { EventsSource::Cluster } else { EventsSource::Node });
+    }
     if let Ok(folder) = std::env::current_dir()
-        && words.iter().step_by(2).any(|name| table::find(&String::from_utf8_lossy(name)) == table::find("dir"))
+        && sets("dir")
     {
         // A relative path would refer to another folder after a restart.
         engine.settings.record_working_dir(&folder);

@@ -3,6 +3,7 @@
 use super::*;
 use larder_base::number::parse_i64;
 use larder_engine::blocking::{BlockedOn, BlockingWait, parse_timeout_millis};
+use larder_engine::row::FanOut;
 use larder_operations::blocked_commands::BlockOnKeys;
 use larder_types::stream::{ClaimOptions, ClaimOutcome, IdleEntries};
 
@@ -28,6 +29,7 @@ pub const XREAD: Command = Command {
         find: HALF,
         flags: &["RO", "access"],
     }],
+    fan_out: Some(FanOut::StreamRead),
     ..STREAM
 };
 
@@ -53,6 +55,7 @@ pub const XREADGROUP: Command = Command {
         find: HALF,
         flags: &["RO", "access"],
     }],
+    fan_out: None,
     ..XREAD
 };
 

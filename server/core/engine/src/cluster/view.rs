@@ -3,6 +3,7 @@
 //! Topologies are installed while no worker runs a batch (the barrier). So all commands of a batch see the same one,
 //! and a check that a command has passed still holds when it runs.
 
+use super::bus_stats::BusStats;
 use super::departure::DepartureState;
 use super::maintenance::Maintenance;
 use super::manual::ManualState;
@@ -51,6 +52,7 @@ pub struct Cluster {
     /// The latest epoch that the primary of this node's shard has given up by itself.
     released_epoch: AtomicU64,
     peers: RwLock<Arc<PeerStatuses>>,
+    pub bus: BusStats,
     control_status: Mutex<ControlStatus>,
     /// The cached replies to `CLUSTER SLOTS` for RESP2 and RESP3, without and with TLS.
     cached_slots_reply: [Mutex<Option<Arc<[u8]>>>; 4],
@@ -156,6 +158,11 @@ impl ClusterView {
         &self.slot_ranges
     }
 
+    /// All nodes except this one.
+    pub fn other_nodes(&self) -> impl Iterator<Item = Id> {
+        self.topology.nodes().keys().copied().filter(|id| *id != self.me)
+    }
+
     /// The shards that have slots, in ascending order.
     pub fn serving_shards(&self) -> Vec<ShardId> {
         let mut shards: Vec<ShardId> = self.slot_ranges.iter().map(|range| range.shard).collect();
@@ -198,9 +205,15 @@ impl ClusterView {
         Some((&facts.address.host, facts.client_port(uses_tls)))
     }
 
+    /// The shard that serves a slot.
+    #[inline]
+    pub fn owner_of(&self, slot: u16) -> Option<ShardId> {
+        self.topology.owner(Slot::new(slot)?)
+    }
+
     /// The primary that serves a slot.
     pub fn primary_id_of(&self, slot: u16) -> Option<Id> {
-        Some(self.topology.shard(self.topology.owner(Slot::new(slot)?)?)?.primary)
+        Some(self.topology.shard(self.owner_of(slot)?)?.primary)
     }
 
     /// The primary that serves all these slots.
@@ -255,6 +268,7 @@ impl Cluster {
             lease_epoch: AtomicU64::new(0),
             released_epoch: AtomicU64::new(0),
             peers: RwLock::default(),
+            bus: BusStats::default(),
             control_status: Mutex::default(),
             cached_slots_reply: Default::default(),
             leaving: DepartureState::default(),

@@ -3,6 +3,7 @@
 use crate::row::ReplyMerge;
 use larder_base::number::{parse_i64, push_integer};
 use larder_wire::resp::{Limits, Scan};
+use std::hash::{BuildHasher, RandomState};
 
 /// The reply of a node, and the indexes of its keys among the command's keys.
 pub struct NodeReply<'a> {
@@ -32,16 +33,18 @@ impl ReplyMerge {
             ReplyMerge::Min => numbers(replies, i64::min).or_else(|| columns(replies, i64::min)),
             ReplyMerge::AllOk => replies.first().map(|reply| reply.reply.to_vec()),
             ReplyMerge::By(merge) => merge.0(&replies.iter().map(|reply| reply.reply).collect::<Vec<_>>()),
-            ReplyMerge::FirstNonNull => {
+            ReplyMerge::AnyNonNull => {
                 let is_null = |reply: &&NodeReply<'_>| reply.reply == b"_\r\n" || reply.reply == b"$-1\r\n";
-                replies.iter().find(|reply| !is_null(reply)).or(replies.first()).map(|reply| reply.reply.to_vec())
+                let found: Vec<_> = replies.iter().filter(|reply| !is_null(reply)).collect();
+                let chosen = RandomState::new().hash_one(0) as usize % found.len().max(1);
+                found.get(chosen).copied().or(replies.first()).map(|reply| reply.reply.to_vec())
             }
         };
         merged.unwrap_or_else(|| UNEXPECTED_REPLY.to_vec())
     }
 }
 
-const UNEXPECTED_REPLY: &[u8] =
+pub(super) const UNEXPECTED_REPLY: &[u8] =
     b"-ERR unexpected reply from another node of the cluster; does it run another version?\r\n";
 
 fn numbers(replies: &[NodeReply<'_>], add: impl Fn(i64, i64) -> i64) -> Option<Vec<u8>> {
@@ -73,7 +76,7 @@ fn union(replies: &[NodeReply<'_>]) -> Option<Vec<u8>> {
 }
 
 /// The encoded elements of an array.
-fn split(reply: &[u8]) -> Option<Vec<&[u8]>> {
+pub(super) fn split(reply: &[u8]) -> Option<Vec<&[u8]>> {
     let (len, mut rest) = array(reply)?;
     (0..len).map(|_| rest.split_off(..element_len(rest)?)).collect()
 }
@@ -204,10 +207,10 @@ mod tests {
             merged(ReplyMerge::Concat, &[(one, "*1 $1 a"), (other, "*0"), (one, "*2 $1 b $1 c")]),
             "*3 $1 a $1 b $1 c"
         );
-        assert_eq!(merged(ReplyMerge::FirstNonNull, &[(one, "$-1"), (other, "$1 k")]), "$1 k");
-        assert_eq!(merged(ReplyMerge::FirstNonNull, &[(one, "_"), (other, "_")]), "_");
+        assert_eq!(merged(ReplyMerge::AnyNonNull, &[(one, "$-1"), (other, "$1 k")]), "$1 k");
+        assert_eq!(merged(ReplyMerge::AnyNonNull, &[(one, "_"), (other, "_")]), "_");
         for gather in
-            [ReplyMerge::Elements, ReplyMerge::Sum, ReplyMerge::AllOk, ReplyMerge::Concat, ReplyMerge::FirstNonNull]
+            [ReplyMerge::Elements, ReplyMerge::Sum, ReplyMerge::AllOk, ReplyMerge::Concat, ReplyMerge::AnyNonNull]
         {
             assert_eq!(merged(gather, &[(one, "*0"), (other, "-OOM no"), (one, "-ERR x")]), "-OOM no", "{gather:?}");
         }

@@ -1,61 +1,24 @@
 //! A forwarded command: its requests to other nodes, and how their results become the reply.
 
-use super::fan_out::{ClusterCursor, NodeReply};
-use super::first_ready::{FirstReady, NextRequests, encoded_error};
+use super::fan_out::NodeReply;
 use super::leases::{NO_TOKEN, RemoteLeaseWait};
+use super::plan::{DedicatedConnection, ForwardPlan, PartTarget};
+use super::steps::{NextStep, StepRequest, StepRun, encoded_error, in_transaction};
+use super::written_shards::WrittenShards;
 use crate::blocking::ReadTiming;
 use crate::clients::{Client, RemoteWait};
 use crate::cluster::ClusterView;
 use crate::hot_reads::{CopyFetch, ForwardedWrite};
 use crate::peer_reply::{
-    OutgoingRequest, PeerConnectionOptions, PeerResult, RemoteLease, ReplyHandle, ResultInterest, encode_request,
-    first_key, granted, keys_leased_ms, leased_ms, request_words, without_ran_mark,
+    OutgoingRequest, PeerConnectionOptions, PeerResult, RemoteLease, ReplyHandle, ResultInterest, first_key, granted,
+    keys_leased_ms, leased_ms, request_words, without_ran_mark,
 };
 use crate::row::ReplyMerge;
-use larder_cluster::id::{Id, ShardId};
+use larder_replication::command_encoding::push_command;
 use larder_request::error_reply::ErrorReply;
 use larder_request::words::OwnedWords;
-use larder_wire::slot;
-use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
-
-/// How to forward a command. Each request moves it several times, so the large variants are boxed.
-pub enum ForwardPlan {
-    /// Send the request unchanged to the node that serves the slot, and also the other slots.
-    Slot { slot: u16, other_slots: Vec<u16>, request: Arc<[u8]>, commands: usize },
-    /// Send each node its own keys. From word `first` on, each group of `step` words starts with a key.
-    /// Each gets the words before `first` and from `end` on.
-    Keys { words: Box<OwnedWords>, first: usize, end: usize, step: usize, gather: ReplyMerge },
-    /// Send the same request to all shards.
-    All { request: Arc<[u8]>, gather: ReplyMerge },
-    /// Send the same request to these nodes.
-    Nodes { nodes: Vec<Id>, request: Arc<[u8]>, gather: ReplyMerge },
-    /// Send the request to one shard. The cursor has its index.
-    Scan { request: Arc<[u8]>, cursor: ClusterCursor },
-    /// Wait until one of several nodes has data.
-    FirstReady(Box<FirstReady>),
-}
-
-/// Dedicated connections, one for each node that gets a request. They are numbered from `number` on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DedicatedConnection {
-    pub number: u64,
-    /// Whether to close the connection after the reply.
-    pub is_last: bool,
-    /// The reply if the connection no longer exists, for a command that depends on an earlier one on it.
-    pub reply_if_closed: Option<&'static [u8]>,
-}
-
-/// What a part of a forwarded command applies to.
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum PartTarget {
-    Slot(u16),
-    /// Keys of one shard, by their index among the command's keys.
-    Keys(Vec<u32>),
-    Shard(ShardId),
-    Node(Id),
-}
 
 struct ForwardedPart {
     target: PartTarget,
@@ -66,6 +29,10 @@ impl ForwardedPart {
     /// A part that has not been sent yet.
     fn due(target: PartTarget) -> ForwardedPart {
         ForwardedPart { target, state: PartState::Due(Vec::new()) }
+    }
+
+    fn reply(&self) -> Option<&[u8]> {
+        if let PartState::Done(reply) = &self.state { Some(reply) } else { None }
     }
 }
 
@@ -145,6 +112,10 @@ pub struct ForwardedRequest {
     /// Whether the client wants no reply.
     pub is_silent: bool,
     pub dedicated: Option<DedicatedConnection>,
+    /// See [`OutgoingRequest::is_brief`].
+    pub is_brief: bool,
+    /// The client's choice of `CLIENT CACHING` for this command, which each request repeats.
+    pub caching: Option<bool>,
     pub options: PeerConnectionOptions,
     /// Whether it may be sent again if it is unknown whether it ran.
     pub is_repeatable: bool,
@@ -208,6 +179,8 @@ impl ForwardedRequest {
             selected_db: None,
             is_silent,
             dedicated,
+            is_brief: false,
+            caching: None,
             options,
             is_repeatable,
             needs_one_epoch,
@@ -256,14 +229,7 @@ impl ForwardedRequest {
 
     /// Bytes of the request.
     pub fn bytes(&self) -> usize {
-        match &self.plan {
-            ForwardPlan::Slot { request, .. }
-            | ForwardPlan::All { request, .. }
-            | ForwardPlan::Nodes { request, .. }
-            | ForwardPlan::Scan { request, .. } => request.len(),
-            ForwardPlan::Keys { words, .. } => words.words().byte_len(),
-            ForwardPlan::FirstReady(wait) => wait.byte_len(),
-        }
+        self.plan.byte_len()
     }
 
     /// Splits the command into parts for the nodes that have to run it.
@@ -272,28 +238,9 @@ impl ForwardedRequest {
     ///
     /// If no shard serves one of its slots.
     pub fn split(&mut self, view: &ClusterView) -> Result<(), ErrorReply> {
-        let parts: ForwardedParts = match &self.plan {
+        let parts = match &self.plan {
             ForwardPlan::Slot { slot, .. } => ForwardedParts::One(ForwardedPart::due(PartTarget::Slot(*slot))),
-            ForwardPlan::Keys { first, end, step, .. } => {
-                let keys: Vec<u32> = (0..((end - first) / step) as u32).collect();
-                self.split_keys(&keys, view)?.into_iter().map(ForwardedPart::due).collect()
-            }
-            ForwardPlan::All { gather, .. } if *gather == ReplyMerge::AllServingOk || self.is_flush => {
-                view.serving_and_importing_shards().into_iter().map(PartTarget::Shard).map(ForwardedPart::due).collect()
-            }
-            ForwardPlan::All { .. } => {
-                view.serving_shards().into_iter().map(PartTarget::Shard).map(ForwardedPart::due).collect()
-            }
-            ForwardPlan::Nodes { nodes, .. } => {
-                nodes.iter().copied().map(PartTarget::Node).map(ForwardedPart::due).collect()
-            }
-            ForwardPlan::Scan { cursor, .. } => {
-                let shard = view.serving_shards().get(cursor.shard).copied();
-                shard.map(PartTarget::Shard).map(ForwardedPart::due).into_iter().collect()
-            }
-            ForwardPlan::FirstReady(_) => {
-                ForwardedParts::One(ForwardedPart::due(PartTarget::Keys(self.begin_wait(view)?)))
-            }
+            _ => self.plan.split(view, self.is_flush)?.into_iter().map(ForwardedPart::due).collect(),
         };
         if parts.is_empty() {
             return Err(ErrorReply::SlotUnserved);
@@ -302,71 +249,6 @@ impl ForwardedRequest {
         self.epoch = view.topology.epoch();
         self.has_seen_moves = !view.topology.moves().is_empty();
         Ok(())
-    }
-
-    /// Starts a command that waits for data on several nodes, and returns the keys of its first request.
-    fn begin_wait(&mut self, view: &ClusterView) -> Result<Vec<u32>, ErrorReply> {
-        if let ForwardPlan::FirstReady(wait) = &mut self.plan { wait.begin(view) } else { Ok(Vec::new()) }
-    }
-
-    fn split_keys(&self, keys: &[u32], view: &ClusterView) -> Result<Vec<PartTarget>, ErrorReply> {
-        let ForwardPlan::Keys { words, first, step, .. } = &self.plan else { return Ok(Vec::new()) };
-        let mut by_shard: BTreeMap<ShardId, Vec<u32>> = BTreeMap::new();
-        for key in keys {
-            let slot = slot::of(words.words().get(first + *key as usize * step));
-            by_shard.entry(view.topology.owner(slot).ok_or(ErrorReply::SlotUnserved)?).or_default().push(*key);
-        }
-        Ok(by_shard.into_values().map(PartTarget::Keys).collect())
-    }
-
-    /// The node that runs a part.
-    ///
-    /// # Errors
-    ///
-    /// If there is none at the moment, or the keys of a command for one node are no longer on one.
-    fn target_node(&self, target: &PartTarget, view: &ClusterView) -> Result<Id, ErrorReply> {
-        let slot = match (target, &self.plan) {
-            (PartTarget::Node(node), _) => return Ok(*node),
-            (PartTarget::Shard(shard), _) => {
-                return view.topology.shard(*shard).map(|shard| shard.primary).ok_or(ErrorReply::SlotUnserved);
-            }
-            (PartTarget::Slot(slot), ForwardPlan::Slot { other_slots, .. }) if !other_slots.is_empty() => {
-                return view.common_primary(other_slots.iter().copied().chain([*slot]));
-            }
-            (PartTarget::Slot(slot), _) => Some(*slot),
-            (PartTarget::Keys(keys), plan) => keys.first().and_then(|key| match plan {
-                ForwardPlan::Keys { words, first, step, .. } => {
-                    Some(slot::of(words.words().get(first + *key as usize * step)).number())
-                }
-                ForwardPlan::FirstReady(wait) => Some(slot::of(wait.key(*key)).number()),
-                _ => None,
-            }),
-        };
-        slot.and_then(|slot| view.primary_id_of(slot)).ok_or(ErrorReply::SlotUnserved)
-    }
-
-    fn request(&self, target: &PartTarget) -> (Arc<[u8]>, usize) {
-        match (&self.plan, target) {
-            (ForwardPlan::Slot { request, commands, .. }, _) => (request.clone(), *commands),
-            (
-                ForwardPlan::All { request, .. }
-                | ForwardPlan::Nodes { request, .. }
-                | ForwardPlan::Scan { request, .. },
-                _,
-            ) => (request.clone(), 1),
-            (ForwardPlan::Keys { words, first, end, step, .. }, PartTarget::Keys(keys)) => {
-                let words = words.words();
-                let mut chosen: Vec<&[u8]> = (0..*first).map(|at| words.get(at)).collect();
-                for key in keys {
-                    let from = first + *key as usize * step;
-                    chosen.extend((from..from + step).map(|at| words.get(at)));
-                }
-                chosen.extend(words.iter().skip(*end));
-                (encode_request(chosen.iter().copied()), 1)
-            }
-            (ForwardPlan::FirstReady(wait), PartTarget::Keys(keys)) => wait.request(keys),
-            (ForwardPlan::Keys { .. } | ForwardPlan::FirstReady(_), _) => (Arc::default(), 0),
-        }
     }
 
     /// Sends the parts that are due again. Returns whether one of them goes to this node itself.
@@ -395,7 +277,7 @@ impl ForwardedRequest {
         let mut parts = Vec::new();
         for part in std::mem::take(&mut self.parts).into_vec() {
             if let (PartTarget::Keys(keys), PartState::Due(reason)) = (&part.target, &part.state)
-                && let Ok(targets) = self.split_keys(keys, view)
+                && let Ok(targets) = self.plan.split_keys(keys, view)
             {
                 let due = |target| ForwardedPart { target, state: PartState::Due(reason.clone()) };
                 parts.extend(targets.into_iter().map(due));
@@ -408,16 +290,13 @@ impl ForwardedRequest {
 
     /// Sends the parts that are due. Returns whether one of them goes to this node itself.
     pub fn send(&mut self, view: &ClusterView, client: &Arc<Client>, outgoing: &mut Vec<OutgoingRequest>) -> bool {
-        if let ForwardPlan::FirstReady(wait) = &self.plan {
-            self.is_repeatable = wait.is_repeatable();
-        }
         let mut includes_self = false;
         let mut parts = std::mem::take(&mut self.parts);
         for (number, part) in parts.iter_mut().enumerate() {
             if !matches!(part.state, PartState::Due(_)) {
                 continue;
             }
-            let to = match self.target_node(&part.target, view) {
+            let to = match self.plan.node_of(&part.target, view) {
                 Ok(to) => to,
                 Err(error) => {
                     if matches!(error, ErrorReply::CrossNode) {
@@ -426,13 +305,14 @@ impl ForwardedRequest {
                     continue;
                 }
             };
-            let (request, commands) = match self.request(&part.target) {
-                (read, _) if self.is_in_transaction => {
-                    ([b"*1\r\n$5\r\nMULTI\r\n", &read[..], b"*1\r\n$4\r\nEXEC\r\n"].concat().into(), 3)
-                }
+            let (request, commands) = match self.plan.request(&part.target) {
+                request if self.is_in_transaction || self.caching.is_some() => self.wrap(request),
                 request => request,
             };
-            let handle = ReplyHandle::new(client.clone(), request.clone());
+            let handle = match self.plan {
+                ForwardPlan::Announce { .. } => ReplyHandle::unordered(client.clone(), request.clone()),
+                _ => ReplyHandle::new(client.clone(), request.clone()),
+            };
             part.state = PartState::Sent(handle.clone());
             if let Some(fetch) = self.copy_fetch.take() {
                 fetch.pass_result_to(handle);
@@ -443,12 +323,13 @@ impl ForwardedRequest {
             outgoing.push(OutgoingRequest {
                 to,
                 options: self.options.clone(),
-                db: Some(self.db),
+                db: Some(self.plan.db_of(&part.target).unwrap_or(self.db)),
                 selects_db: self.selected_db.is_some(),
                 highest_selected_db: self.highest_selected_db,
                 dedicated: self.dedicated.map(|dedicated| (client.id, dedicated.number + number as u64)),
                 is_last: self.dedicated.is_some_and(|dedicated| dedicated.is_last),
                 must_exist: self.dedicated.is_some_and(|dedicated| dedicated.reply_if_closed.is_some()),
+                is_brief: self.is_brief,
                 request,
                 commands,
                 reply_handle: Some(handle),
@@ -458,9 +339,25 @@ impl ForwardedRequest {
         includes_self
     }
 
+    /// Adds the commands that go around a request, and returns it with its new number of commands.
+    #[cold]
+    fn wrap(&self, (request, mut commands): (Arc<[u8]>, usize)) -> (Arc<[u8]>, usize) {
+        let mut wrapped = Vec::new();
+        if let Some(is_yes) = self.caching {
+            push_command(&mut wrapped, [&b"CLIENT"[..], b"CACHING", if is_yes { b"YES" } else { b"NO" }].into_iter());
+            commands += 1;
+        }
+        if self.is_in_transaction {
+            wrapped.extend_from_slice(&in_transaction(&request));
+            commands += 2;
+        } else {
+            wrapped.extend_from_slice(&request);
+        }
+        (wrapped.into(), commands)
+    }
+
     /// Collects the results that have arrived.
     pub fn collect_replies(&mut self, now_ms: u64) {
-        let is_repeatable = self.is_repeatable;
         // This node closes the connection of a cancelled command itself.
         let dedicated = if self.cancelled.is_none() { self.dedicated } else { None };
         let null = self.null();
@@ -492,7 +389,7 @@ impl ForwardedRequest {
                     self.until_ms = now_ms + self.timeout_ms;
                     PartState::Due(reason)
                 }
-                Some(PeerResult::Unknown) if !is_repeatable => {
+                Some(PeerResult::Unknown) if !self.plan.steps().map_or(self.is_repeatable, StepRun::is_repeatable) => {
                     self.is_lost = true;
                     PartState::Done(Vec::new())
                 }
@@ -511,44 +408,68 @@ impl ForwardedRequest {
         }
     }
 
-    /// Continues a command that waits for data on several nodes. Returns whether it must send requests at once.
-    pub fn continue_wait(&mut self, view: &ClusterView, now_ms: u64) -> bool {
-        let ForwardPlan::FirstReady(wait) = &mut self.plan else { return false };
-        if self.is_lost || wait.is_finished() {
+    /// Continues a command that runs in steps. Returns whether it must send requests at once.
+    pub fn continue_steps(
+        &mut self,
+        view: &ClusterView,
+        client: &Client,
+        now_ms: u64,
+        outgoing: &mut Vec<OutgoingRequest>,
+    ) -> bool {
+        let ForwardPlan::Steps(run) = &mut self.plan else { return false };
+        if self.is_lost || run.is_finished {
             return false;
         }
         let refusal = self.parts.iter_mut().find_map(|part| match &mut part.state {
             PartState::Due(reason) => Some(std::mem::take(reason)),
             _ => None,
         });
-        if let Some(reason) = refusal {
-            // The topology may have changed, so it starts over after a delay. Without keys, the part remains due.
-            let first = wait.begin(view).unwrap_or_default();
-            self.replace_parts(vec![(first, PartState::Due(reason))]);
-            return false;
-        }
-        let replies = self.parts.iter().map(|part| match &part.state {
-            PartState::Done(reply) => Some(&reply[..]),
-            _ => None,
-        });
-        match wait.advance(&replies.collect::<Vec<_>>(), self.cancel_reply.unwrap_or_default(), view, now_ms) {
-            NextRequests::None => false,
-            NextRequests::Ask(keys) => {
-                self.replace_parts(keys.into_iter().map(|keys| (keys, PartState::Due(Vec::new()))).collect());
-                true
+        let replies: Vec<_> = self.parts.iter().map(ForwardedPart::reply).collect();
+        let next = match refusal {
+            Some(reason) => NextStep::StartOver(reason),
+            None => run.steps.advance(&replies, self.cancel_reply.unwrap_or_default(), view, now_ms),
+        };
+        let must_send = matches!(next, NextStep::Send(_));
+        let mut undo = None;
+        let states: Vec<PartState> = match next {
+            NextStep::Wait => return false,
+            NextStep::Send(requests) => {
+                run.requests = requests;
+                run.requests.iter().map(|_| PartState::Due(Vec::new())).collect()
             }
-            NextRequests::Finish(reply) => {
-                self.replace_parts(vec![(Vec::new(), PartState::Done(reply))]);
-                false
+            NextStep::StartOver(reason) => {
+                undo = run.steps.undo();
+                // The topology may have changed, so this waits for the next retry. Without a request, one part remains due.
+                run.requests = run.steps.begin(view).unwrap_or_default();
+                (0..run.requests.len().max(1)).map(|_| PartState::Due(reason.clone())).collect()
             }
-        }
+            NextStep::Finish(reply) => {
+                undo = run.steps.undo();
+                run.is_finished = true;
+                vec![PartState::Done(reply)]
+            }
+        };
+        outgoing.extend(undo.and_then(|request| self.without_reply(request, view, client)));
+        self.replace_parts(states);
+        must_send
     }
 
-    /// Replaces the parts of a wait, and abandons the results that are still to come.
-    fn replace_parts(&mut self, parts: Vec<(Vec<u32>, PartState)>) {
+    /// A request of a step whose reply is ignored. It has a connection of its own, as the shared one may be waiting for it.
+    fn without_reply(&self, step: StepRequest, view: &ClusterView, client: &Client) -> Option<OutgoingRequest> {
+        let request = OutgoingRequest::without_reply(view.primary_id_of(step.slot?)?, step.request);
+        Some(OutgoingRequest {
+            dedicated: Some((client.id, self.dedicated?.number)),
+            is_last: true,
+            is_brief: true,
+            ..request
+        })
+    }
+
+    /// Replaces the parts by those of the next step, and abandons the results that are still to come.
+    fn replace_parts(&mut self, states: Vec<PartState>) {
         self.set_interest(ResultInterest::Abandoned);
-        self.parts =
-            parts.into_iter().map(|(keys, state)| ForwardedPart { target: PartTarget::Keys(keys), state }).collect();
+        let part = |(at, state)| ForwardedPart { target: PartTarget::Step(at), state };
+        self.parts = states.into_iter().enumerate().map(part).collect();
     }
 
     fn set_interest(&self, interest: ResultInterest) {
@@ -608,14 +529,14 @@ impl ForwardedRequest {
         self.limit_retries(now_ms);
         if self.dedicated.is_none() {
             self.set_interest(ResultInterest::WantedNow);
-        } else if self.has_keys() {
+        } else if self.may_be_dropped() {
             self.cancel(ForwardOutcome::Withdrawn);
         }
     }
 
     /// Drops its requests that are still queued. A command for the whole cluster continues, so that the nodes stay equal.
     pub fn withdraw(&self) {
-        if !self.has_keys() {
+        if !self.may_be_dropped() {
             return;
         }
         for part in self.parts.iter() {
@@ -625,8 +546,45 @@ impl ForwardedRequest {
         }
     }
 
-    fn has_keys(&self) -> bool {
-        matches!(self.plan, ForwardPlan::Slot { .. } | ForwardPlan::Keys { .. } | ForwardPlan::FirstReady(_))
+    /// Whether its requests may be dropped. Those for the whole cluster, and steps that do not block, go on to their end.
+    fn may_be_dropped(&self) -> bool {
+        match self.plan {
+            ForwardPlan::Slot { .. } | ForwardPlan::Keys { .. } => true,
+            ForwardPlan::Steps(_) => self.cancel_reply.is_some(),
+            _ => false,
+        }
+    }
+
+    /// Whether no later command may be sent before it has its reply.
+    pub(super) fn runs_alone(&self) -> bool {
+        self.dedicated.is_some()
+            || self.selected_db.is_some()
+            || self.is_flush
+            || matches!(self.plan, ForwardPlan::Steps(_) | ForwardPlan::Announce { .. })
+    }
+
+    /// When an announcement stops waiting for replies, in `Clock::steady_ms`. Other commands wait for theirs.
+    pub(super) fn wait_end_ms(&self) -> Option<u64> {
+        if matches!(self.plan, ForwardPlan::Announce { .. }) { Some(self.until_ms) } else { None }
+    }
+
+    /// Records the shards that a finished write has reached, or what they have replied to `WAIT`.
+    pub(super) fn note_in(&self, written: &mut WrittenShards, view: &ClusterView) {
+        if let ForwardPlan::Wait { .. } = self.plan {
+            for part in self.parts.iter() {
+                if let (PartTarget::Shard(shard), Some(reply)) = (&part.target, part.reply()) {
+                    written.confirm(*shard, reply);
+                }
+            }
+        } else if let (Some(run), Some(_)) = (self.plan.steps(), &self.write) {
+            for slot in run.steps.slots() {
+                written.note_forwarded(view.owner_of(slot));
+            }
+        } else if self.write.is_some() {
+            for part in self.parts.iter() {
+                written.note_forwarded(self.plan.shard_of(&part.target, view));
+            }
+        }
     }
 
     /// Gives up parts that are past their deadline.
@@ -638,6 +596,12 @@ impl ForwardedRequest {
                     part.state = PartState::Done(null.to_vec());
                     self.granted = Some(NO_TOKEN);
                 }
+            }
+        }
+        if let ForwardPlan::Announce { .. } = self.plan {
+            let is_late = now_ms >= self.until_ms;
+            for part in self.parts.iter_mut().filter(|part| is_late || matches!(part.state, PartState::Due(_))) {
+                part.state = PartState::Done(Vec::new());
             }
         }
         if now_ms < self.until_ms {
@@ -652,8 +616,8 @@ impl ForwardedRequest {
                 // A redirection from another node is useless to the client.
                 let is_reason = !reason.is_empty() && !reason.starts_with(b"-MOVED ") && !reason.starts_with(b"-ASK ");
                 part.state = PartState::Done(if is_reason { reason } else { UNREACHED.to_vec() });
-                if let ForwardPlan::FirstReady(wait) = &mut self.plan {
-                    wait.end();
+                if let ForwardPlan::Steps(run) = &mut self.plan {
+                    run.is_finished = true;
                 }
             }
         }
@@ -666,7 +630,7 @@ impl ForwardedRequest {
 
     /// Whether it is a blocking command that may be waiting for data, and has not been cancelled.
     pub fn may_be_blocked(&self) -> bool {
-        let is_taking = matches!(&self.plan, ForwardPlan::FirstReady(wait) if wait.is_taking());
+        let is_taking = self.plan.steps().is_some_and(|run| !run.steps.is_waiting_for_data());
         self.cancel_reply.is_some() && self.cancelled.is_none() && !is_taking
     }
 
@@ -675,7 +639,7 @@ impl ForwardedRequest {
         if self.cancelled.is_none() {
             return;
         }
-        let takes_nothing = matches!(&self.plan, ForwardPlan::FirstReady(wait) if wait.is_repeatable());
+        let takes_nothing = self.plan.steps().is_some_and(StepRun::is_repeatable);
         if self.is_pending() && !takes_nothing {
             self.set_interest(ResultInterest::WantedNow);
         } else if self.is_pending() || self.is_due() {
@@ -708,6 +672,12 @@ impl ForwardedRequest {
     /// Whether a part must be sent.
     pub fn is_due(&self) -> bool {
         self.parts.iter().any(|part| matches!(part.state, PartState::Due(_)))
+    }
+
+    /// Whether it is a blocking command, and no node has answered it so far.
+    pub(super) fn is_still_blocked(&self) -> bool {
+        let is_open = |part: &ForwardedPart| matches!(&part.state, PartState::Sent(handle) if !handle.is_complete());
+        self.cancel_reply.is_some() && self.parts.iter().all(is_open)
     }
 
     /// Whether a result is still to come.
@@ -743,8 +713,13 @@ impl ForwardedRequest {
         replies.extend(self.earlier.iter().map(|reply| NodeReply { keys: &[], reply }));
         let [first, ..] = &replies[..] else { return Some(ForwardOutcome::Reply(UNREACHED.to_vec())) };
         Some(ForwardOutcome::Reply(match &self.plan {
-            ForwardPlan::FirstReady(wait) if !wait.is_finished() => return None,
-            ForwardPlan::Slot { .. } | ForwardPlan::FirstReady(_) => first.reply.to_vec(),
+            ForwardPlan::Steps(run) if !run.is_finished => return None,
+            ForwardPlan::Slot { .. } | ForwardPlan::Steps(_) => first.reply.to_vec(),
+            ForwardPlan::Announce { .. } => Vec::new(),
+            ForwardPlan::Wait { shards, .. } => {
+                replies.extend(shards.known.iter().map(|reply| NodeReply { keys: &[], reply }));
+                ReplyMerge::Min.merge(&replies)
+            }
             ForwardPlan::Keys { gather, .. } | ForwardPlan::All { gather, .. } | ForwardPlan::Nodes { gather, .. } => {
                 gather.merge(&replies)
             }

@@ -12,10 +12,25 @@ pub enum FanOut {
     Keys(ReplyMerge),
     /// The node with the first key that has data. The command blocks until there is one.
     FirstReady,
+    /// The nodes that have the keys send their values, and the command runs on those. It only reads them.
+    Gather,
+    /// The nodes that have some of the streams. The command may block until one has entries.
+    StreamRead,
+    /// The node of the first key, then that of the second.
+    Transfer(TransferKind),
     /// The primaries of all shards.
     AllShards(ReplyMerge),
     /// One shard after another, selected by the cursor of `SCAN`.
     Scan,
+}
+
+/// How a command gives the value of one key to another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TransferKind {
+    Rename,
+    /// Unless the new name exists.
+    RenameIfNew,
+    Copy,
 }
 
 /// What a command without keys covers on `forward-port`, where clients take the cluster for one server.
@@ -64,8 +79,8 @@ pub enum ReplyMerge {
     Counts,
     /// Concatenated arrays.
     Concat,
-    /// The first reply that is not null.
-    FirstNonNull,
+    /// A random reply that is not null.
+    AnyNonNull,
     /// Reports, which the command's own function merges.
     By(MergeReplies),
 }
@@ -84,6 +99,11 @@ impl PartialEq for MergeReplies {
 impl Eq for MergeReplies {}
 
 impl FanOut {
+    /// Whether the keys of a command may be on several shards.
+    pub fn spans_shards(self) -> bool {
+        !matches!(self, FanOut::Single | FanOut::AllShards(_) | FanOut::Scan)
+    }
+
     /// Derives the value from a row.
     pub fn of(row: &Command) -> FanOut {
         let tip = |about: &str| row.tips.iter().find_map(|tip| tip.strip_prefix(about));
@@ -101,9 +121,7 @@ impl FanOut {
             (Some("all_shards"), CommandGroup::Generic | CommandGroup::Server | CommandGroup::Cache) => {
                 gather.map_or(FanOut::Single, FanOut::AllShards)
             }
-            (Some("all_nodes" | "all_shards"), CommandGroup::Scripting) => {
-                gather.map_or(FanOut::Single, FanOut::AllShards)
-            }
+            (Some("all_shards"), CommandGroup::Scripting) => gather.map_or(FanOut::Single, FanOut::AllShards),
             _ => FanOut::Single,
         }
     }

@@ -94,6 +94,10 @@ bitflags::bitflags! {
         const PASSES_LONG_RUN = 1 << 51;
         /// Internal: any node runs the command, whatever the slots of its shard channels.
         const IGNORES_SLOTS = 1 << 52;
+        /// Internal: the command does not wait while a `RENAME` between shards holds its key.
+        const PASSES_HOLD = 1 << 54;
+        /// Internal: the reply waits for all replicas in sync, whatever the durability.
+        const AWAITS_REPLICAS = 1 << 55;
     }
 }
 

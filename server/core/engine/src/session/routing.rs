@@ -42,8 +42,8 @@ impl Session {
     pub fn is_redirected(&self, engine: &Engine, error: &ErrorReply) -> bool {
         match self.routing(engine) {
             Routing::Redirect => true,
-            // Invalidation messages must come from the node that has the key.
-            _ if self.tracking.is_some() => true,
+            // Only `forward-port` relays invalidation messages from the node that has the key.
+            _ if self.tracking.as_ref().is_some_and(|tracking| !tracking.is_relayed) => true,
             Routing::Forward => false,
             Routing::Auto => self.cluster.is_cluster_client && !matches!(error, ErrorReply::CrossSlot),
         }
@@ -76,6 +76,14 @@ impl Session {
         let primaries = view.topology.shards().values().map(|shard| shard.primary);
         for to in primaries.chain(alone).filter(|id| *id != view.me) {
             self.forwarding().send_without_reply(OutgoingRequest::without_reply(to, request.clone()));
+        }
+    }
+
+    /// Sends a pub/sub message to the primary of this node's shard.
+    pub fn send_to_primary(&mut self, engine: &Engine, words: &[&[u8]]) {
+        if let Some(shard) = engine.cluster.view().own_shard() {
+            let request = encode_request(words.iter().copied());
+            self.forwarding().send_without_reply(OutgoingRequest::without_reply(shard.primary, request));
         }
     }
 

@@ -3,7 +3,7 @@
 use super::Session;
 use crate::Engine;
 use crate::clients::{Client, Subscribed};
-use crate::pubsub::PubSub;
+use crate::pubsub::{PubSub, SubscriptionKind};
 use larder_base::hash::ProcessHasher;
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -12,36 +12,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 type ChannelNames = HashSet<Arc<[u8]>, ProcessHasher>;
 
-/// A kind of subscription.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SubscriptionKind {
-    Channel,
-    Pattern,
-    ShardChannel,
-}
-
 impl SubscriptionKind {
-    pub const ALL: [SubscriptionKind; 3] =
-        [SubscriptionKind::Channel, SubscriptionKind::Pattern, SubscriptionKind::ShardChannel];
-
-    /// The message type that confirms a subscription.
-    pub fn subscribed(self) -> &'static str {
-        match self {
-            SubscriptionKind::Channel => "subscribe",
-            SubscriptionKind::Pattern => "psubscribe",
-            SubscriptionKind::ShardChannel => "ssubscribe",
-        }
-    }
-
-    /// The message type that confirms the end of a subscription.
-    pub fn unsubscribed(self) -> &'static str {
-        match self {
-            SubscriptionKind::Channel => "unsubscribe",
-            SubscriptionKind::Pattern => "punsubscribe",
-            SubscriptionKind::ShardChannel => "sunsubscribe",
-        }
-    }
-
     fn add(self, registry: &PubSub, name: &Arc<[u8]>, client: &Arc<Client>) {
         match self {
             SubscriptionKind::Channel => registry.channels.add(name, client),
@@ -120,8 +91,9 @@ impl Session {
             // Other connections have to see a subscriber before its first message arrives.
             kind.counter(&self.client.subscribed).store(names.len() as u32, Relaxed);
             kind.add(&engine.pubsub, &name, &self.client);
+            self.relay_subscription(engine, kind, &name, 1);
         }
-        subscriptions.count(kind)
+        self.subscription_count(kind)
     }
 
     /// Ends a subscription, if it exists. Returns the count for the confirmation.
@@ -130,7 +102,8 @@ impl Session {
             return 0;
         };
         let names = subscriptions.of_mut(kind);
-        if names.remove(name) {
+        let is_ended = names.remove(name);
+        if is_ended {
             kind.remove(&engine.pubsub, name, &self.client);
             self.client.mark_active();
             kind.counter(&self.client.subscribed).store(names.len() as u32, Relaxed);
@@ -139,6 +112,9 @@ impl Session {
         if subscriptions.is_empty() {
             self.subscriptions = None;
             engine.pubsub.remove_client();
+        }
+        if is_ended {
+            self.relay_subscription(engine, kind, name, -1);
         }
         count
     }

@@ -23,6 +23,7 @@ use larder_engine::value_size;
 use larder_operations::room::{self, Room};
 use larder_operations::saving;
 use larder_request::error_reply::ErrorReply;
+use larder_request::words::RequestWords;
 use std::cell::Cell;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -59,8 +60,10 @@ pub struct ScriptState {
     pub lacks_memory: bool,
     pub has_written: bool,
     pub may_cross_slots: bool,
-    /// Whether the caller has chosen the shard by naming a key.
-    pub declares_keys: bool,
+    /// The slot of the first key by which the caller has chosen the shard.
+    pub declared_slot: Option<u16>,
+    /// Whether `cross-slot` has allowed it to use other slots.
+    pub has_crossed: Cell<bool>,
     /// The slot of the first key that it accessed, in a cluster.
     pub slot: Cell<Option<u16>>,
 }
@@ -233,6 +236,8 @@ impl Call<'_> {
             Gate::Memory if changes_functions(info) && !session.is_of_client() && session.queue.is_none() => {}
             Gate::Memory => return self.pass_memory_gate(caller, info, flags),
             Gate::Disk => self.pass_disk_gate(caller, self.flags_of_call(caller, info, flags))?,
+            // It only says that it was aborted, also where a replica has queued writes for their primary.
+            Gate::Replication if is_aborted_exec(info, session) && session.is_on_forward_port(engine) => {}
             Gate::Replication => {
                 let flags = self.flags_of_call(caller, info, flags);
                 self.redirect_to_primary(caller, flags, session)?;
@@ -460,9 +465,18 @@ impl Call<'_> {
         info: &CommandInfo,
         session: &Session,
     ) -> Result<(), ErrorReply> {
+        const NON_LOCAL: ErrorReply =
+            ErrorReply::text("ERR Script attempted to access a non local key in a cluster node");
+        // Only on `forward-port` do subscribers get the messages of other shards.
+        if info.has_shard_channels
+            && !session.may_cross_slots(self.engine)
+            && self.slots(info).is_some_and(|slots| !self.engine.cluster.view().is_in_own_shard(slots.first))
+        {
+            return Err(NON_LOCAL);
+        }
         let slots = || self.places.iter().map(|place| place.slot);
         let Some(first) = script.slot.get().or(slots().next()) else {
-            return if script.declares_keys { Ok(()) } else { self.check_reach_of_script(info, session) };
+            return if script.declared_slot.is_some() { Ok(()) } else { self.check_reach_of_script(info, session) };
         };
         if !script.may_cross_slots && self.slots(info).is_some_and(|slots| slots.crosses) {
             let name = &info.name;
@@ -473,10 +487,15 @@ impl Call<'_> {
         let leads = session.atomic.is_some_and(|run| run.has_lease);
         SlotAccess { view: &self.engine.cluster.view(), leads }
             .admit_each(slots(), session.access_needed(info.row.flags, info.has_shard_channels))
-            .map_err(|_| ErrorReply::text("ERR Script attempted to access a non local key in a cluster node"))?;
+            .map_err(|_| NON_LOCAL)?;
         script.slot.set(Some(first));
         if !script.may_cross_slots && slots().any(|slot| slot != first) {
             return Err(ErrorReply::text("ERR Script attempted to access keys that do not hash to the same slot"));
+        }
+        let crosses = slots().any(|slot| Some(slot) != script.declared_slot);
+        if crosses && !script.has_crossed.get() && session.may_cross_slots(self.engine) {
+            self.engine.routing_notices.admit_cross_slot(&self.engine.settings, &info.name)?;
+            script.has_crossed.set(true);
         }
         Ok(())
     }
@@ -515,7 +534,9 @@ impl Call<'_> {
         if !matches!(route, CommandRoute::Local) {
             return self.pass_remote_gates(info, route, session, protocol);
         }
-        if self.engine.cluster.has_frozen_slots() && self.must_wait_for_handover(info, flags, session) {
+        if self.engine.cluster.has_frozen_slots() && self.must_wait_for_handover(info, flags, session)
+            || self.engine.key_holds.has_any() && self.writes_held_key(info, flags, session)
+        {
             return Ok(self.retry_soon());
         }
         Ok(CommandRoute::Local)
@@ -577,6 +598,22 @@ impl Call<'_> {
             _ if self.may_use_other_slots(info, session) => is_held,
             true => is_write,
             false => is_held && each.into_iter().any(|slot| cluster.is_frozen(slot)),
+        }
+    }
+
+    /// Whether a command or a transaction may write a key that a `RENAME` is copying to another shard.
+    #[cold]
+    fn writes_held_key(&self, info: &CommandInfo, flags: Flags, session: &Session) -> bool {
+        if !flags.intersects(Flags::WRITE | Flags::RUNS_COMMANDS) || flags.contains(Flags::PASSES_HOLD) {
+            return false;
+        }
+        let now_ms = self.engine.clock.steady_ms();
+        let names_held_key = |info: &CommandInfo, words: RequestWords<'_>| {
+            info.key_positions(words).into_iter().any(|at| self.engine.key_holds.is_held(words.get(at), b"", now_ms))
+        };
+        match session.queue.as_ref().filter(|_| info.row.scope == LockScope::Transaction) {
+            Some(queue) => queue.requests.iter().any(|request| names_held_key(request.info, queue.words(request))),
+            None => names_held_key(info, self.words),
         }
     }
 
@@ -649,4 +686,8 @@ fn flags_for(caller: Caller<'_>, info: &CommandInfo, session: &Session) -> Flags
         Caller::Invalidation => Flags::STALE,
         _ => own,
     }
+}
+
+fn is_aborted_exec(info: &CommandInfo, session: &Session) -> bool {
+    info.row.scope == LockScope::Transaction && session.queue.as_ref().is_some_and(|queue| queue.is_aborted())
 }

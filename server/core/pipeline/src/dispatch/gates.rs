@@ -65,8 +65,9 @@ gates! { |engine, session, slot_access|
     Peer: session.is_detached() || matches!(session.kind, SessionKind::Primary | SessionKind::SlotImport),
     /// Rules limit the number of connections that use their keys.
     ConnectionLimits: engine.rules.has_connection_limits(),
-    /// This node serves no writes, or slots are being handed over.
-    Cluster: slot_access.is_some_and(|slot_access| !slot_access.leads || engine.cluster.has_frozen_slots()),
+    /// This node serves no writes, slots are being handed over, or keys are being renamed.
+    Cluster: slot_access
+        .is_some_and(|access| !access.leads || engine.cluster.has_frozen_slots() || engine.key_holds.has_any()),
     /// The memory limit is exceeded. Commands that skip the gates check it themselves.
     Memory: false,
     /// Snapshots or the append-only file cannot be written.

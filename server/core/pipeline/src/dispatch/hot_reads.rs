@@ -30,8 +30,10 @@ impl Call<'_> {
         if !rules.has_hot_copies() || !is_plain_read(info) || session.durability(self.engine) == Durability::Quorum {
             return None;
         }
-        // The client must see its own writes.
-        if session.forwarding.as_ref().is_some_and(|forwarding| forwarding.has_pending_writes()) {
+        // The client must see its own writes, and a copy brings no invalidation.
+        if session.tracking.is_some()
+            || session.forwarding.as_ref().is_some_and(|forwarding| forwarding.has_pending_writes())
+        {
             return None;
         }
         let key = self.words.get(info.lock_keys.first);

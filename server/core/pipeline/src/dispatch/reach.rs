@@ -52,13 +52,16 @@ impl Call<'_> {
     pub(super) fn check_reach_of_script(&self, info: &CommandInfo, session: &Session) -> Result<(), ErrorReply> {
         let is_about_all_keys =
             matches!(info.fan_out, FanOut::AllShards(_) | FanOut::Scan) && !info.row.flags.contains(Flags::BLOCKING);
-        if is_about_all_keys && session.is_on_forward_port(self.engine) && !self.engine.cluster.view().has_all_slots() {
+        if !is_about_all_keys || !session.is_on_forward_port(self.engine) && !session.is_forwarder() {
+            return Ok(());
+        }
+        if !self.engine.cluster.view().has_all_slots() {
             return Err(covers_one_shard(
                 info,
                 "send it outside of a script, or the script to each primary's own port",
             ));
         }
-        Ok(())
+        self.engine.routing_notices.admit_cross_slot(&self.engine.settings, &info.name)
     }
 }
 

@@ -1,6 +1,8 @@
 //! Decides where a client's command runs, and which clients get `MOVED` instead.
 
+mod across_shards;
 mod transactions;
+mod waits;
 
 use super::{Call, HANDOVER_RETRY_MS, read_waits};
 use crate::{lease_order, maintenance, transaction};
@@ -11,16 +13,15 @@ use larder_engine::cluster::{AccessNeeded, ClusterView, Health, KeySlots, SlotAc
 use larder_engine::command_info::CommandInfo;
 use larder_engine::context::Wait;
 use larder_engine::forwarding::{
-    ClusterCursor, DedicatedConnection, FirstReady, ForwardPlan, ForwardedRequest, LeaseRole, RETRY_MS, RemoteLeaseWait,
+    ClusterCursor, DedicatedConnection, ForwardPlan, ForwardedRequest, LeaseRole, RETRY_MS, RemoteLeaseWait,
 };
 use larder_engine::hot_reads::CopyFetch;
-use larder_engine::peer_reply::{PeerConnectionOptions, encode_request};
+use larder_engine::peer_reply::{PeerConnectionOptions, Relay, encode_request};
 use larder_engine::row::{CommandGroup, FanOut, Flags, LockScope, ReplyMerge};
 use larder_engine::session::{Pending, ReplyMode, Session, SessionKind};
 use larder_operations::transactions::reset;
 use larder_request::error_reply::ErrorReply;
 use larder_request::reply::Reply;
-use larder_request::words::OwnedWords;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -205,7 +206,14 @@ impl Call<'_> {
         if self.meets_lost_watch(info, slot_access.view, session) {
             return Ok(CommandRoute::WatchLost);
         }
-        if runs_on_all_shards(info) && !session.is_forwarder() && session.kind != SessionKind::SlotImport {
+        // On a replica, a change of the functions is refused as in Redis Cluster.
+        let is_refused =
+            || changes_functions(info) && self.engine.store.is_replica() && session.sees_redis_cluster(self.engine);
+        if runs_on_all_shards(info)
+            && !session.is_forwarder()
+            && session.kind != SessionKind::SlotImport
+            && !is_refused()
+        {
             if changes_functions(info) {
                 self.check_all_can_change(info, slot_access.view)?;
             }
@@ -220,6 +228,10 @@ impl Call<'_> {
             // This node's role in the shard may have changed without its knowledge.
             return Err(ErrorReply::SlotUnserved);
         }
+        if info.has_shard_channels && self.takes_shard_channels(info, slots, slot_access.view, session) {
+            return Ok(CommandRoute::Local);
+        }
+        self.check_cross_slot(info, slots, session)?;
         let needed = session.access_needed(flags, info.has_shard_channels);
         let leads = slot_access.leads || self.may_read_without_lease(info, slot_access.view, session);
         let slot_access = SlotAccess { leads, ..slot_access };
@@ -230,7 +242,7 @@ impl Call<'_> {
                 }
                 return Ok(local_route(session));
             }
-            Ok(()) if info.fan_out == FanOut::Single && !is_exec => return Ok(CommandRoute::Local),
+            Ok(()) if !is_exec && concerns_only_this_node(info) => return Ok(CommandRoute::Local),
             Ok(()) => None,
             // The new owner may not know yet that it has the slot.
             Err(ErrorReply::Moved { .. })
@@ -271,17 +283,39 @@ impl Call<'_> {
         let needs_primary = self.needs_primary(info, slot_access.view, session);
         if info.row.scope == LockScope::Transaction && (needs_primary || session.is_watching_elsewhere()) {
             self.route_exec(slot_access, session, needed)
-        } else if needs_primary {
+        } else if needs_primary && session.queue.is_some() {
             Ok(CommandRoute::Queued)
+        } else if needs_primary {
+            let plan = self.plan_for_slot(any_slot(slot_access.view)?);
+            Ok(CommandRoute::Remote(RemoteCommand::new(plan, !may_write(info))))
+        } else if is_wait(info) {
+            self.route_wait(info, slot_access.view, session)
         } else if !self.applies_to_all_shards(info, session) {
             Ok(CommandRoute::Local)
         } else if session.queue.is_none() {
             self.route_to_all(info, slot_access.view)
-        } else if is_wait(info) {
+        } else if info.row.group == CommandGroup::Scripting {
             Ok(CommandRoute::Local)
         } else {
             Err(not_in_transactions(info))
         }
+    }
+
+    /// Whether this node runs a command on shard channels that it would otherwise leave to their primary. On `forward-port`,
+    /// the messages for subscribers are relayed. As in Redis Cluster, a replica accepts messages for its own shard.
+    fn takes_shard_channels(
+        &self,
+        info: &CommandInfo,
+        slots: Option<KeySlots>,
+        view: &ClusterView,
+        session: &Session,
+    ) -> bool {
+        if !info.row.flags.contains(Flags::MAY_REPLICATE) {
+            return session.is_on_forward_port(self.engine);
+        }
+        self.engine.store.is_replica()
+            && session.sees_redis_cluster(self.engine)
+            && slots.is_some_and(|slots| view.is_in_own_shard(slots.first))
     }
 
     /// Whether `cluster-allow-reads-when-down` lets this primary run the command.
@@ -326,13 +360,7 @@ impl Call<'_> {
         for (at, request) in requests.into_iter().enumerate() {
             let plan =
                 ForwardPlan::Nodes { nodes: nodes.iter().copied().collect(), request, gather: ReplyMerge::AllOk };
-            let options = PeerConnectionOptions {
-                protocol: 2,
-                durability: None,
-                is_quiet: false,
-                user: None,
-                reply_bytes_max: 0,
-            };
+            let options = PeerConnectionOptions::PLAIN;
             let (now_ms, timeout_ms) = (self.engine.clock.steady_ms(), self.engine.cluster.forward_timeout_ms());
             let mut forwarded = ForwardedRequest::new(output_offset, plan, options, now_ms, timeout_ms);
             forwarded.dedicated = Some(DedicatedConnection { number, is_last: at + 1 == count, reply_if_closed: None });
@@ -344,10 +372,9 @@ impl Call<'_> {
 
     /// Whether a command without keys applies to all shards.
     fn applies_to_all_shards(&self, info: &CommandInfo, session: &Session) -> bool {
-        let has_written = || session.forwarding.as_ref().is_some_and(|forwarding| forwarding.has_written);
         matches!(info.fan_out, FanOut::AllShards(_) | FanOut::Scan)
             && !runs_on_all_shards(info)
-            && (session.applies_to_cluster(self.engine) || is_wait(info) && has_written())
+            && session.applies_to_cluster(self.engine)
     }
 
     /// The slots of all keys of a command, or of the queued commands.
@@ -379,17 +406,11 @@ impl Call<'_> {
                 words[1] = inner.as_bytes();
                 ForwardPlan::Scan { request: encode_request(words.iter().copied()), cursor }
             }
-            FanOut::Single | FanOut::Keys(_) | FanOut::FirstReady => return Ok(CommandRoute::Local),
+            _ => return Ok(CommandRoute::Local),
         };
         let is_cluster_wide = is_cluster_wide(info);
         let is_repeatable = is_cluster_wide || !info.row.flags.intersects(WRITES);
-        Ok(CommandRoute::Remote(RemoteCommand {
-            plan,
-            dedicated: None,
-            is_repeatable,
-            is_cluster_wide,
-            copy_fetch: None,
-        }))
+        Ok(CommandRoute::Remote(RemoteCommand { is_cluster_wide, ..RemoteCommand::new(plan, is_repeatable) }))
     }
 
     /// Forwards a command to the nodes that have its keys.
@@ -407,63 +428,26 @@ impl Call<'_> {
             return Err(error);
         }
         if info.has_shard_channels && !flags.contains(Flags::MAY_REPLICATE) {
-            // The node would have to relay messages for as long as the subscription lasts. Clients that support shard
-            // channels also follow redirections.
+            // Only `forward-port` relays their messages.
             return Err(error);
         }
         if info.row.flags.contains(Flags::WATCHES) {
             return self.route_watch(info, slot_access, session);
         }
-        let plan = if slots.crosses {
-            let each = self.each_slot(info, session);
-            if slot_access.admit_each(each.iter().copied(), session.access_needed(flags, false)).is_ok() {
-                return Ok(local_route(session));
-            }
-            let plan = match info.fan_out {
-                FanOut::Keys(gather) => {
-                    larder_commands::json::check_before_split(info, self.words)?;
-                    self.plan_by_keys(info, gather)
-                }
-                FanOut::FirstReady => FirstReady::new(info, self.words, self.engine.clock.steady_ms())
-                    .map(Box::new)
-                    .map(ForwardPlan::FirstReady),
-                _ => {
-                    slot_access.view.common_primary(each.iter().copied())?;
-                    Some(slot_plan(each, encode_request(self.words.iter()), 1))
-                }
-            };
-            match plan {
-                Some(plan) => plan,
-                // The arguments are invalid, and the handler reports that before it accesses any key.
-                None => return Ok(CommandRoute::Local),
-            }
-        } else {
-            if matches!(error, ErrorReply::Moved { .. })
-                && let Some(route) = self.route_hot_read(info, slot_access, session, slots.first)
-            {
-                return Ok(route);
-            }
-            self.plan_for_slot(slots.first)
-        };
-        Ok(CommandRoute::Remote(RemoteCommand::new(plan, !flags.intersects(WRITES))))
+        if slots.crosses {
+            return self.route_by_slots(info, slot_access, session);
+        }
+        if matches!(error, ErrorReply::Moved { .. })
+            && let Some(route) = self.route_hot_read(info, slot_access, session, slots.first)
+        {
+            return Ok(route);
+        }
+        Ok(CommandRoute::Remote(RemoteCommand::new(self.plan_for_slot(slots.first), !flags.intersects(WRITES))))
     }
 
     /// Forwards the request unchanged to the node that serves a slot.
     pub fn plan_for_slot(&self, slot: u16) -> ForwardPlan {
         ForwardPlan::Slot { slot, other_slots: Vec::new(), request: encode_request(self.words.iter()), commands: 1 }
-    }
-
-    fn plan_by_keys(&self, info: &CommandInfo, gather: ReplyMerge) -> Option<ForwardPlan> {
-        let (first, step) = (info.lock_keys.first, info.lock_keys.step.max(1));
-        let end = (self.words.len() + 1).checked_add_signed(info.lock_keys.last.min(-1))?;
-        let is_whole = end.checked_sub(first)?.is_multiple_of(step);
-        is_whole.then(|| ForwardPlan::Keys {
-            words: Box::new(OwnedWords::of(self.words.iter())),
-            first,
-            end,
-            step,
-            gather,
-        })
     }
 
     /// Forwards a command. Its reply belongs at the current end of the output.
@@ -487,19 +471,18 @@ impl Call<'_> {
             dedicated = Some(DedicatedConnection { number, is_last: true, reply_if_closed: None });
             cancel_reply = Some(cancel_reply_of(info, reply.protocol()));
         }
-        let options = PeerConnectionOptions {
-            protocol: reply.protocol(),
-            durability: session.durable.chosen,
-            is_quiet: session.client.no_touch.load(Relaxed),
-            user: user_to_check(info, session),
-            reply_bytes_max: session.quota.as_ref().map_or(0, |quota| quota.reply_bytes_max()),
-        };
+        let options =
+            PeerConnectionOptions { user: user_to_check(info, session), ..session.peer_options(reply.protocol()) };
         let timeout_ms = self.engine.cluster.forward_timeout_ms();
         let mut forwarded =
             ForwardedRequest::new(reply.out.len(), plan, options, self.engine.clock.steady_ms(), timeout_ms);
         (forwarded.dedicated, forwarded.is_repeatable, forwarded.cancel_reply) =
             (dedicated, is_repeatable, cancel_reply);
         forwarded.db = session.db;
+        forwarded.is_brief = matches!(info.fan_out, FanOut::Transfer(_));
+        if session.tracking.is_some() {
+            track_remotely(&mut forwarded, info, session);
+        }
         forwarded.remote_wait = cancel_reply.map(|_| RemoteWait::begin(&session.client, info, self.words, session.db));
         let queue = session.queue.as_ref().filter(|_| info.row.scope == LockScope::Transaction);
         if let Some(queue) = queue {
@@ -509,14 +492,17 @@ impl Call<'_> {
         forwarded.is_flush = is_flush(info);
         forwarded.lease_wait = self.remote_lease_wait(info, session);
         forwarded.is_silent = matches!(session.replies, ReplyMode::Off | ReplyMode::Skip);
-        forwarded.write = self.forwarded_write(info, session);
+        if changes_functions(info) && session.sees_redis_cluster(self.engine) {
+            // As in Redis Cluster, `WAIT` then counts the replicas of this node.
+            session.forwarding().written.note_forwarded(slot_access.view.shard);
+        } else {
+            forwarded.write = self.forwarded_write(info, session);
+        }
         if let Some(fetch) = copy_fetch {
             forwarded.await_copy(fetch);
         }
         let (client, is_shared) = (session.client.clone(), session.leases.is_shared);
-        let forwarding = session.forwarding();
-        forwarding.send(forwarded, slot_access.view, &client, is_shared)?;
-        forwarding.has_written |= may_write(info);
+        session.forwarding().send(forwarded, slot_access.view, &client, is_shared)?;
         if cancel_reply.is_some() {
             client.block(true);
         }
@@ -530,6 +516,28 @@ impl Call<'_> {
         }
         Ok(())
     }
+}
+
+/// Lets the other nodes track the keys that a command reads, for a client with tracking on `forward-port`.
+#[cold]
+fn track_remotely(forwarded: &mut ForwardedRequest, info: &CommandInfo, session: &mut Session) {
+    let Some(tracking) = &mut session.tracking else { return };
+    let caching = tracking.caching.take();
+    let tracked = &session.client.tracked;
+    // Broadcasts would arrive on each further connection. A dedicated one stays open for as long as it may track keys.
+    let may_read =
+        info.row.flags.intersects(Flags::READONLY | Flags::WATCHES) || info.row.scope == LockScope::Transaction;
+    if tracked.relay() != 0 && (forwarded.dedicated.is_none() || may_read && !tracked.is_broadcast()) {
+        forwarded.options.relay = Some(Relay::Tracking { number: tracked.relay() });
+        forwarded.caching = caching;
+    }
+}
+
+/// A slot of this node's shard, or else any.
+fn any_slot(view: &ClusterView) -> Result<u16, ErrorReply> {
+    let ranges = view.slot_ranges();
+    let range = ranges.iter().find(|range| Some(range.shard) == view.shard).or(ranges.first());
+    range.map(|range| range.first).ok_or(ErrorReply::SlotUnserved)
 }
 
 fn not_in_transactions(info: &CommandInfo) -> ErrorReply {
@@ -572,15 +580,19 @@ pub fn is_cluster_wide(info: &CommandInfo) -> bool {
     info.row.group == CommandGroup::Cache && info.is_write() && matches!(info.fan_out, FanOut::AllShards(_))
 }
 
+/// Whether a command without keys runs here, whatever the connection and the role of the node.
+fn concerns_only_this_node(info: &CommandInfo) -> bool {
+    info.fan_out == FanOut::Single && info.row.group != CommandGroup::Scripting && !info.is_write()
+}
+
 /// Whether a command deletes all keys of databases.
 fn is_flush(info: &CommandInfo) -> bool {
     info.is_write() && matches!(info.fan_out, FanOut::AllShards(_)) && !runs_on_all_shards(info)
 }
 
-/// Whether a command always runs on all shards. That includes loading a script, so that it can be called by its digest
-/// on any node.
+/// Whether a command always runs on all shards.
 fn runs_on_all_shards(info: &CommandInfo) -> bool {
-    is_cluster_wide(info) || info.row.group == CommandGroup::Scripting && matches!(info.fan_out, FanOut::AllShards(_))
+    is_cluster_wide(info) || changes_functions(info)
 }
 
 /// Whether a command changes the function libraries, which all primaries have.
@@ -588,9 +600,9 @@ pub fn changes_functions(info: &CommandInfo) -> bool {
     info.row.group == CommandGroup::Scripting && info.is_write() && matches!(info.fan_out, FanOut::AllShards(_))
 }
 
-/// Whether the command is `WAIT` or `WAITAOF`, which apply to the connection's writes on all nodes.
+/// Whether the command is `WAIT` or `WAITAOF`, which apply to the connection's writes on all shards.
 fn is_wait(info: &CommandInfo) -> bool {
-    info.fan_out == FanOut::AllShards(ReplyMerge::Min)
+    info.fan_out == FanOut::AllShards(ReplyMerge::Min) && info.row.flags.contains(Flags::BLOCKING)
 }
 
 /// Whether a command may write, also by running other commands.

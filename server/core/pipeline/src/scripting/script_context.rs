@@ -106,7 +106,8 @@ impl<'a, 'k> ScriptContext<'a, 'k> {
             lacks_memory: start.is_over && !script.header.allow_oom,
             has_written: false,
             may_cross_slots: false,
-            declares_keys: !call.places.is_empty(),
+            declared_slot: call.places.first().map(|place| place.slot),
+            has_crossed: Cell::new(call.places.windows(2).any(|pair| pair[0].slot != pair[1].slot)),
             slot: Cell::new(None),
         };
         if script.header.is_there && !session.is_primary() {

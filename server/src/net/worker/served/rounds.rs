@@ -118,6 +118,9 @@ fn serve_together(members: &[Weak<RefCell<ServedConnection>>], worker: &Worker) 
     for served in members[..run].iter().filter_map(Weak::upgrade) {
         catch_panic(&served, |served| served.finish_round(now_ms, io_batch));
     }
+    let stats = worker.engine.stats.worker(worker.number);
+    stats.rounds.add(1);
+    stats.round_nanos.add(Ticks::now().nanos_since(start));
     run
 }
 

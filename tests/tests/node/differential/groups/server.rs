@@ -12,6 +12,8 @@ pub const GROUP: Group = Group {
         (1, "ROLE"),
         (1, "INFO keyspace"),
         (1, "LOLWUT"),
+        (1, "!WAIT 0|x 0|-1"),
+        (1, "!WAITAOF 0|1 0 0"),
         (2, "MEMORY USAGE KEY (SAMPLES INT)?"),
         (1, "MEMORY nonsense"),
         (1, "!SLOWLOG GET -2|x"),

@@ -171,8 +171,11 @@ fn a_node_knows_its_id() {
     assert!(info.contains("\r\nredis_mode:cluster\r\n") && info.contains("# Cluster\r\ncluster_enabled:1\r\n"));
     client.node.barrier.run_exclusive(|| roles::set_upstream(&client.node, Some(("h".into(), 1))));
     assert!(client.run("HELLO").contains("$4\r\nrole\r\n$7\r\nreplica\r\n"));
+    let link = larder_engine::cluster::OpenLink { node: id(2), is_incoming: false, opened_ms: 77 };
+    client.node.cluster.bus.links.lock().insert(1, link);
     let links = client.run("CLUSTER LINKS");
-    let first = format!("*8\r\n*12\r\n$9\r\ndirection\r\n$2\r\nto\r\n$4\r\nnode\r\n$40\r\n{}\r\n", id(2));
+    assert!(links.contains("create-time\r\n:77\r\n"), "{links}");
+    let first = format!("*1\r\n*12\r\n$9\r\ndirection\r\n$2\r\nto\r\n$4\r\nnode\r\n$40\r\n{}\r\n", id(2));
     assert!(links.starts_with(&first), "{links}");
     let help = client.run("CLUSTER HELP");
     assert!(

@@ -1,6 +1,6 @@
 //! Decides where the transactions of clients without cluster support run, and where their keys are watched.
 
-use super::{Call, CommandRoute, RemoteCommand, changes_functions, local_route, slot_plan};
+use super::{Call, CommandRoute, RemoteCommand, any_slot, changes_functions, local_route, slot_plan};
 use crate::transaction;
 use larder_cluster::id::Id;
 use larder_engine::cluster::{AccessNeeded, ClusterView, SlotAccess};
@@ -8,7 +8,7 @@ use larder_engine::command_info::CommandInfo;
 use larder_engine::databases;
 use larder_engine::forwarding::DedicatedConnection;
 use larder_engine::peer_reply::encode_request;
-use larder_engine::row::{Flags, LockScope};
+use larder_engine::row::{CommandGroup, FanOut, Flags, LockScope, Reach};
 use larder_engine::session::Session;
 use larder_request::error_reply::ErrorReply;
 use larder_wire::slot;
@@ -24,13 +24,29 @@ impl Call<'_> {
         depends_on_watch && self.is_served_anywhere(session) && has_lost_watch(view, session)
     }
 
-    /// Whether a change of the functions in a transaction has to run on another node, since this one is no primary.
+    /// Whether a command without keys, or a transaction of such commands, has to run on another node, since this one is no
+    /// primary.
     pub(super) fn needs_primary(&self, info: &CommandInfo, view: &ClusterView, session: &Session) -> bool {
-        let Some(queue) = &session.queue else { return false };
-        let is_exec = info.row.scope == LockScope::Transaction;
-        !view.is_primary
-            && self.is_served_anywhere(session)
-            && (changes_functions(info) || is_exec && queue.requests.iter().any(|one| changes_functions(one.info)))
+        if view.is_primary || !self.is_served_anywhere(session) {
+            return false;
+        }
+        match &session.queue {
+            Some(queue) if info.row.scope == LockScope::Transaction => {
+                queue.requests.iter().any(|one| self.belongs_on_primary(one.info, session))
+            }
+            _ => self.belongs_on_primary(info, session),
+        }
+    }
+
+    /// Whether a command without keys changes the functions, or uses scripts or writes on `forward-port`, where every node acts
+    /// as a primary.
+    fn belongs_on_primary(&self, info: &CommandInfo, session: &Session) -> bool {
+        let uses_scripts = info.row.group == CommandGroup::Scripting
+            && matches!(info.reach, None | Some(Reach::ThisNode))
+            && !info.row.flags.intersects(Flags::CHANGES_CONNECTION | Flags::ALLOW_BUSY);
+        // Such a write is invalid, and a primary says why.
+        let lacks_keys = info.is_write() && info.reach.is_none() && !matches!(info.fan_out, FanOut::AllShards(_));
+        changes_functions(info) || (uses_scripts || lacks_keys) && session.is_on_forward_port(self.engine)
     }
 
     /// Whether this node forwards the connection's commands instead of redirecting or refusing them.
@@ -59,13 +75,7 @@ impl Call<'_> {
         let reply_if_closed = before.map(|_| &b"+OK\r\n"[..]);
         let plan = slot_plan(slots, encode_request(self.words.iter()), 1);
         let dedicated = Some(DedicatedConnection { number, is_last: false, reply_if_closed });
-        Ok(CommandRoute::Remote(RemoteCommand {
-            plan,
-            dedicated,
-            is_repeatable: false,
-            is_cluster_wide: false,
-            copy_fetch: None,
-        }))
+        Ok(CommandRoute::Remote(RemoteCommand { dedicated, ..RemoteCommand::new(plan, false) }))
     }
 
     /// Decides where a transaction runs: on the node that has all its keys.
@@ -82,11 +92,10 @@ impl Call<'_> {
         let mut slots = transaction::slots_of(queue, self.engine);
         if slots.is_empty()
             && watching.is_none()
-            && queue.requests.iter().any(|one| changes_functions(one.info))
+            && queue.requests.iter().any(|one| self.belongs_on_primary(one.info, session))
             && !slot_access.view.is_primary
         {
-            // Any primary can change the functions.
-            slots.push(slot_access.view.slot_ranges().first().ok_or(ErrorReply::SlotUnserved)?.first);
+            slots.push(any_slot(slot_access.view)?);
         }
         if watching.is_none() && slot_access.admit_each(slots.iter().copied(), needed).is_ok() {
             return Ok(local_route(session));
@@ -111,13 +120,7 @@ impl Call<'_> {
         if watching.is_some() {
             session.forwarding().stop_watching();
         }
-        Ok(CommandRoute::Remote(RemoteCommand {
-            plan,
-            dedicated,
-            is_repeatable: false,
-            is_cluster_wide: false,
-            copy_fetch: None,
-        }))
+        Ok(CommandRoute::Remote(RemoteCommand { dedicated, ..RemoteCommand::new(plan, false) }))
     }
 }
 

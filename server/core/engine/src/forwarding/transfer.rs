@@ -1,0 +1,245 @@
+//! `RENAME`, `RENAMENX` and `COPY` between two shards.
+//!
+//! ```text
+//! source:       CLUSTER HOLD     delays writes to the key, and returns its value with a digest   (COPY: CLUSTER EXPORT)
+//! destination:  CLUSTER PLACE    stores it, and replies once the replicas in sync have it
+//! source:       CLUSTER REMOVE   deletes the key if it still has that digest, and ends the hold
+//! ```
+//!
+//! The source is deleted last, so whichever node fails, one of the keys has the value. The digest alone protects concurrent
+//! writes: if the source has changed, the command starts over, and replaces only its own earlier copy. The hold lets it
+//! succeed while others keep writing. It may lapse, or be lost with a failover or a slot move.
+//!
+//! If the source is gone by the last step, the copy is removed again. Otherwise it would outlive a flush or an invalidation, or
+//! double a value that a client has taken after the hold had lapsed.
+
+use super::fan_out::{UNEXPECTED_REPLY, split};
+use super::steps::{NextStep, StepRequest, Steps, bulk, encoded_error, is_null};
+use crate::cluster::ClusterView;
+use crate::row::TransferKind;
+use larder_request::error_reply::ErrorReply;
+use larder_wire::slot;
+
+/// How often the source may turn out to have changed.
+const ROUNDS_MAX: usize = 16;
+
+const BOTH_WRITTEN: &[u8] =
+    b"-ERR the keys are on different shards, and were written during the transfer; both still exist\r\n";
+
+const SOURCE_TAKEN: &[u8] =
+    b"-ERR the keys are on different shards, and the source was deleted after it had been copied\r\n";
+
+/// The replies of `CLUSTER PLACE` beside 0: the destination was missing, or has been overwritten.
+const CREATED: &[u8] = b":1\r\n";
+const OVERWRITTEN: &[u8] = b":2\r\n";
+
+/// The replies of `CLUSTER REMOVE`. Only expiry, eviction, a flush or an invalidation takes a key that is held.
+const CHANGED: &[u8] = b":0\r\n";
+const REMOVED: &[u8] = b":1\r\n";
+const GONE_WHILE_HELD: &[u8] = b":2\r\n";
+const GONE: &[u8] = b":3\r\n";
+
+pub struct Transfer {
+    kind: TransferKind,
+    source: Box<[u8]>,
+    destination: Box<[u8]>,
+    /// The database of the destination, if the command names one.
+    pub db: Option<usize>,
+    /// Whether an existing destination is overwritten.
+    pub replaces: bool,
+    /// Identifies the hold in the whole cluster.
+    token: String,
+    step: TransferStep,
+    has_hold: bool,
+    /// The digest of the value that was read last.
+    digest: Vec<u8>,
+    placed: PlacedCopy,
+    /// Whether the copy has overwritten a value of the destination.
+    has_overwritten: bool,
+    rounds: usize,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum TransferStep {
+    Read,
+    Place,
+    Remove,
+    /// The copy is removed. The command counts as done before the deletion of its source, or as too late.
+    TakeBack {
+        is_done: bool,
+    },
+}
+
+/// What earlier rounds have stored at the destination, by its digest.
+enum PlacedCopy {
+    None,
+    /// Replicas may lack it, so a failover may have lost it.
+    Unconfirmed(Vec<u8>),
+    Confirmed(Vec<u8>),
+}
+
+impl Transfer {
+    pub fn new(kind: TransferKind, source: &[u8], destination: &[u8], token: String) -> Transfer {
+        Transfer {
+            kind,
+            source: source.into(),
+            destination: destination.into(),
+            db: None,
+            replaces: kind == TransferKind::Rename,
+            token,
+            step: TransferStep::Read,
+            has_hold: false,
+            digest: Vec::new(),
+            placed: PlacedCopy::None,
+            has_overwritten: false,
+            rounds: 0,
+        }
+    }
+
+    fn read(&mut self) -> Vec<StepRequest> {
+        self.step = TransferStep::Read;
+        vec![match self.kind {
+            TransferKind::Copy => StepRequest::for_key(&self.source, &[b"CLUSTER", b"EXPORT", &self.source]),
+            _ => StepRequest::for_key(&self.source, &[b"CLUSTER", b"HOLD", &self.source, self.token.as_bytes()]),
+        }]
+    }
+
+    fn after_read(&mut self, reply: &[u8]) -> NextStep {
+        if is_null(reply) {
+            return match (&self.placed, self.kind) {
+                (PlacedCopy::None, TransferKind::Copy) => NextStep::Finish(b":0\r\n".to_vec()),
+                (PlacedCopy::None, _) => NextStep::Finish(encoded_error(&ErrorReply::NoSuchKey)),
+                (_, TransferKind::Copy) => self.succeed(),
+                _ => self.take_back(false),
+            };
+        }
+        let words: Option<Vec<&[u8]>> = split(reply).and_then(|words| words.into_iter().map(bulk).collect());
+        let Some([digest, value @ ..]) = words.as_deref() else { return fail(reply) };
+        self.has_hold = self.kind != TransferKind::Copy;
+        self.digest = digest.to_vec();
+        let expected: &[u8] = match &self.placed {
+            PlacedCopy::Confirmed(placed) if placed == digest => return self.remove(),
+            PlacedCopy::Confirmed(placed) | PlacedCopy::Unconfirmed(placed) => placed,
+            PlacedCopy::None if self.replaces => b"ANY",
+            PlacedCopy::None => b"NONE",
+        };
+        let event: &[u8] = if self.kind == TransferKind::Copy { b"COPY" } else { b"RENAME" };
+        let mut words = vec![&b"CLUSTER"[..], b"PLACE", &self.destination, event, expected];
+        words.extend(value);
+        self.step = TransferStep::Place;
+        NextStep::Send(vec![StepRequest { db: self.db, ..StepRequest::for_key(&self.destination, &words) }])
+    }
+
+    fn after_place(&mut self, reply: &[u8]) -> NextStep {
+        match reply {
+            CREATED | OVERWRITTEN if self.kind == TransferKind::Copy => self.succeed(),
+            CREATED | OVERWRITTEN => {
+                self.has_overwritten |= reply == OVERWRITTEN && matches!(self.placed, PlacedCopy::None);
+                self.placed = PlacedCopy::Confirmed(self.digest.clone());
+                self.remove()
+            }
+            b":0\r\n" if matches!(self.placed, PlacedCopy::None) => NextStep::Finish(reply.to_vec()),
+            b":0\r\n" => NextStep::Finish(BOTH_WRITTEN.to_vec()),
+            _ if reply.starts_with(b"-NOTDURABLE ") => {
+                // The reply does not tell.
+                self.has_overwritten |= self.replaces && matches!(self.placed, PlacedCopy::None);
+                self.placed = PlacedCopy::Unconfirmed(self.digest.clone());
+                NextStep::StartOver(reply.to_vec())
+            }
+            _ => fail(reply),
+        }
+    }
+
+    fn remove(&mut self) -> NextStep {
+        self.step = TransferStep::Remove;
+        let words = [&b"CLUSTER"[..], b"REMOVE", &self.source, self.token.as_bytes(), &self.digest];
+        NextStep::Send(vec![StepRequest::for_key(&self.source, &words)])
+    }
+
+    fn after_remove(&mut self, reply: &[u8]) -> NextStep {
+        self.rounds += 1;
+        self.has_hold &= ![REMOVED, GONE_WHILE_HELD, GONE].contains(&reply);
+        match reply {
+            REMOVED => self.succeed(),
+            GONE_WHILE_HELD => self.take_back(true),
+            GONE => self.take_back(false),
+            CHANGED if self.rounds < ROUNDS_MAX => NextStep::Send(self.read()),
+            CHANGED => NextStep::Finish(BOTH_WRITTEN.to_vec()),
+            _ => fail(reply),
+        }
+    }
+
+    fn take_back(&mut self, is_done: bool) -> NextStep {
+        let (PlacedCopy::Confirmed(digest) | PlacedCopy::Unconfirmed(digest)) = &self.placed else {
+            return NextStep::Finish(encoded_error(&ErrorReply::NoSuchKey));
+        };
+        // A command that was too late must leave the destination as it was, which is no longer possible.
+        if !is_done && self.has_overwritten {
+            return NextStep::Finish(SOURCE_TAKEN.to_vec());
+        }
+        self.step = TransferStep::TakeBack { is_done };
+        let words = [&b"CLUSTER"[..], b"REMOVE", &self.destination, b"", digest];
+        NextStep::Send(vec![StepRequest::for_key(&self.destination, &words)])
+    }
+
+    fn after_taking_back(&self, reply: &[u8], is_done: bool) -> NextStep {
+        match reply {
+            CHANGED | REMOVED | GONE if is_done => self.succeed(),
+            REMOVED => NextStep::Finish(encoded_error(&ErrorReply::NoSuchKey)),
+            CHANGED | GONE => NextStep::Finish(SOURCE_TAKEN.to_vec()),
+            _ => fail(reply),
+        }
+    }
+
+    fn succeed(&self) -> NextStep {
+        NextStep::Finish(if self.kind == TransferKind::Rename { b"+OK\r\n".to_vec() } else { b":1\r\n".to_vec() })
+    }
+}
+
+/// Ends the command with a node's error. Nodes up to `3ac0d07` do not know the steps, so their clients get the error of then.
+fn fail(reply: &[u8]) -> NextStep {
+    NextStep::Finish(if reply.starts_with(b"-ERR unknown subcommand") {
+        encoded_error(&ErrorReply::CrossNode)
+    } else if reply.starts_with(b"-") {
+        reply.to_vec()
+    } else {
+        UNEXPECTED_REPLY.to_vec()
+    })
+}
+
+impl Steps for Transfer {
+    fn begin(&mut self, _: &ClusterView) -> Result<Vec<StepRequest>, ErrorReply> {
+        Ok(self.read())
+    }
+
+    fn advance(&mut self, replies: &[Option<&[u8]>], _: &[u8], _: &ClusterView, _: u64) -> NextStep {
+        let [Some(reply)] = replies else { return NextStep::Wait };
+        match self.step {
+            TransferStep::Read => self.after_read(reply),
+            TransferStep::Place => self.after_place(reply),
+            TransferStep::Remove => self.after_remove(reply),
+            TransferStep::TakeBack { is_done } => self.after_taking_back(reply, is_done),
+        }
+    }
+
+    fn is_repeatable(&self) -> bool {
+        self.step == TransferStep::Read
+    }
+
+    fn undo(&mut self) -> Option<StepRequest> {
+        let words = [&b"CLUSTER"[..], b"UNHOLD", &self.source, self.token.as_bytes()];
+        std::mem::take(&mut self.has_hold).then(|| StepRequest::for_key(&self.source, &words))
+    }
+
+    fn slots(&self) -> Vec<u16> {
+        let mut slots = vec![slot::of(&self.destination).number()];
+        if self.kind != TransferKind::Copy {
+            slots.push(slot::of(&self.source).number());
+        }
+        slots
+    }
+
+    fn byte_len(&self) -> usize {
+        self.source.len() + self.destination.len()
+    }
+}
