@@ -56,6 +56,8 @@ def check_values() -> None:
     assert pod("settings: {user: a on >one}") != pod("settings: {user: a on >other}")
     assert "hush" not in str(pod("settings: {user: a on >hush, masterauth: hush, tls-key-file-pass: hush}"))
     assert {"--cluster-hand-over=yes", "--shutdown-timeout=40"} <= set(container("nodes: 3")["args"])
+    assert "--forward-port=6380" in container("nodes: 3")["args"]
+    assert "--forward-tls-port=6380" in container("{nodes: 3, tls: {existingSecret: certificate}}")["args"]
     assert "--shutdown-timeout=200" in container("{nodes: 3, terminationGracePeriodSeconds: 300}")["args"]
     assert "--cluster-hand-over=no" in container("{nodes: 3, settings: {cluster-hand-over: no}}")["args"]
     for mode in ["0770", "770", "'770'"]:

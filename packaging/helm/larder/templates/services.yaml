@@ -13,7 +13,7 @@ spec:
   ports:
     - name: redis
       port: {{ .Values.service.port }}
-      targetPort: {{ if and (gt (int .Values.nodes) 1) (not (.Values.tls).existingSecret) }}forward{{ else }}redis{{ end }}
+      targetPort: {{ if gt (int .Values.nodes) 1 }}forward{{ else }}redis{{ end }}
 ---
 # Gives each pod a name, also before it is ready. Clients with cluster support connect to port 6379 of it.
 apiVersion: v1

@@ -4,8 +4,6 @@
 {{- $isCluster := gt $nodes 1 }}
 {{- include "larder.check" . }}
 {{- $tls := (.Values.tls).existingSecret }}
-{{- /* forward-port has no TLS. With TLS, port 6379 forwards for clients without cluster support. */}}
-{{- $forwards := and $isCluster (not $tls) }}
 {{- $secrets := include "larder.secretSettings" . | fromYaml }}
 {{- $settings := dict "admin-port" 9121 "metrics-without-password" true }}
 {{- $isDurable := has (lower (toString (.Values.settings).appendonly)) (list "yes" "true" "on") }}
@@ -116,10 +114,8 @@ spec:
             {{- if not $tls }}
             - --port=6379
             {{- end }}
-            {{- if $forwards }}
-            - --forward-port=6380
-            {{- end }}
             {{- if $isCluster }}
+            - --{{ if $tls }}forward-tls-port{{ else }}forward-port{{ end }}=6380
             - --bind=* -::*
             {{- if $tls }}
             - --tls-cluster=yes
@@ -165,11 +161,9 @@ spec:
           ports:
             - name: redis
               containerPort: 6379
-            {{- if $forwards }}
+            {{- if $isCluster }}
             - name: forward
               containerPort: 6380
-            {{- end }}
-            {{- if $isCluster }}
             - name: bus
               containerPort: 16379
             {{- end }}
