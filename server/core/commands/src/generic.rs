@@ -1,6 +1,6 @@
 //! Commands on keys of any type. Larger ones have a file of their own in `generic/`.
 
-pub mod dump;
+mod dump;
 mod expire;
 mod migrate;
 mod object;

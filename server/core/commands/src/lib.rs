@@ -12,7 +12,7 @@ mod expiry;
 #[cfg(test)]
 mod facts;
 mod field_value;
-mod generic;
+pub mod generic;
 mod geo;
 mod hash;
 pub mod help;
@@ -26,6 +26,7 @@ mod module_list;
 pub mod notation;
 mod pubsub;
 pub mod replication;
+mod restoring;
 mod scan;
 pub mod scripting;
 pub mod server;
@@ -37,7 +38,6 @@ pub mod table;
 mod transaction;
 mod zset;
 
-pub use generic::transfer::CopyOptions;
 use prelude::*;
 
 /// What rows and handlers need, here and in features.

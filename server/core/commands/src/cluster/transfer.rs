@@ -3,7 +3,7 @@
 //! A value travels as the words `digest expiry write-time flags payload [tag ...]`. Times are 0 if there are none.
 
 use super::peer::{INTERNAL, require_forwarder};
-use crate::generic::dump::restore_key;
+use crate::restoring::restore_key;
 use crate::*;
 use larder_base::number::Digits;
 use larder_engine::dump::dump_payload;
@@ -27,7 +27,6 @@ pub const EXPORT: Command = Command {
     run: export,
     summary: "Returns a key for a COPY to another shard. Used internally by cluster nodes.",
     args: &[key("key", KeyAccess::Read)],
-    flags: Flags::READONLY,
     ..STEP
 };
 

@@ -111,8 +111,8 @@ fn commands_go_to_the_node_that_has_the_keys() {
     assert_eq!(client.node.stats.forwarded.load(std::sync::atomic::Ordering::Relaxed), 2);
     // Invalid calls are not forwarded.
     client.check("GET", "-ERR wrong number of arguments for 'get' command");
-    client.check("SINTER b foo", CROSSSLOT);
-    client.check("RENAME foo b", CROSSSLOT);
+    client.check("SINTERSTORE b foo", CROSSSLOT);
+    client.check("SMOVE foo b x", CROSSSLOT);
 }
 
 #[test]
@@ -267,7 +267,8 @@ fn wait_covers_writes_on_all_nodes() {
     let sent = check_forwarded(&mut client, "SET foo 1", &[(3, "SET foo 1")]);
     answer(&sent[0], "+OK");
     done(&mut client, 0);
-    let sent = check_forwarded(&mut client, "WAIT 1 0", &[(1, "WAIT 1 0"), (3, "WAIT 1 0")]);
+    // This node keeps no offsets yet, so it cannot tell whether the client has written here.
+    let sent = check_forwarded(&mut client, "WAIT 1 0", &[(3, "WAIT 1 0"), (1, "WAIT 1 0")]);
     answer(&sent[0], ":1");
     answer(&sent[1], ":0");
     assert_eq!(done(&mut client, 0).as_deref(), Some(":0"));
@@ -759,7 +760,7 @@ fn commands_on_several_slots_run_on_the_node_that_has_all() {
     refuse(&sent[0], "-MOVED 11694 10.0.0.1:7001");
     let now_ms = client.node.clock.steady_ms();
     assert_eq!(done(&mut client, now_ms).as_deref(), Some(CROSSSLOT));
-    client.check("RENAME foo h", CROSSSLOT);
+    client.check("SMOVE foo h x", CROSSSLOT);
 }
 
 #[test]
@@ -796,7 +797,8 @@ fn await_on_both_nodes(client: &mut TestClient) -> Vec<OutgoingRequest> {
     let sent = outgoing(client);
     let sent = exchange(client, &sent, (3, "MULTI BRPOP foo 0 EXEC"), "*1 *-1");
     let sent = exchange(client, &sent, (1, "MULTI BRPOP b 0 EXEC"), "*1 *-1");
-    let sent = exchange(client, &sent, (3, "MULTI BRPOP h 0 EXEC"), "*1 *-1");
+    let mut sent = exchange(client, &sent, (3, "MULTI BRPOP h 0 EXEC"), "*1 *-1");
+    sent.sort_by_key(|request| request.to);
     let expected = [(1, "CLUSTER AWAIT LIST 0 b".to_owned()), (3, "CLUSTER AWAIT LIST 0 foo h".to_owned())];
     assert_eq!(shown(&sent), expected);
     sent

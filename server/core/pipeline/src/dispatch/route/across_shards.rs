@@ -1,7 +1,7 @@
 //! Routes the commands of clients without cluster support whose keys are in several slots.
 
 use super::{Call, CommandRoute, RemoteCommand, WRITES, local_route, slot_plan};
-use larder_commands::CopyOptions;
+use larder_commands::generic::transfer::CopyOptions;
 use larder_config::CrossSlot;
 use larder_engine::cluster::{ClusterView, KeySlots, SlotAccess};
 use larder_engine::command_info::CommandInfo;

@@ -23,9 +23,9 @@ fn fan_out_follows_from_the_row() {
     let all: Vec<&str> = table::all().iter().filter(runs_on_several).map(|found| found.row.name).collect();
     assert_eq!(
         all.join(" "),
-        "BLPOP BRPOP BZPOPMAX BZPOPMIN CACHE.CLEAR CACHE.INVALIDATE CACHE.TOP DBSIZE DEL EXISTS FLUSHALL FLUSHDB JSON.MGET JSON.MSET KEYS MEMCACHED.DUMP MGET MSET RANDOMKEY SCAN TOUCH UNLINK WAIT WAITAOF"
+        "BLPOP BRPOP BZPOPMAX BZPOPMIN CACHE.CLEAR CACHE.INVALIDATE CACHE.TOP COPY DBSIZE DEL EXISTS FLUSHALL FLUSHDB JSON.MGET JSON.MSET KEYS MEMCACHED.DUMP MGET MSET RANDOMKEY RENAME RENAMENX SCAN TOUCH UNLINK WAIT WAITAOF XREAD"
     );
-    for name in ["GET", "PING", "INFO", "MSETNX", "MSETEX", "SINTER", "RENAME"] {
+    for name in ["GET", "PING", "INFO", "MSETNX", "MSETEX", "SINTER", "SMOVE"] {
         assert_eq!(fan_out(name), FanOut::Single, "{name}");
     }
 }
