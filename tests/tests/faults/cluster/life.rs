@@ -111,6 +111,7 @@ impl Life<'_> {
             Event::Join => {
                 let new = self.cluster.add();
                 self.cluster.set(new, "--cluster-secret", "change this for more than one machine");
+                self.cluster.set(new, "--forward-port", &larder_tests::free_address().port().to_string());
                 self.cluster.set(new, "--save", "3600 1");
                 self.cluster.set(new, "--shutdown-timeout", "30");
                 self.cluster.run(new);

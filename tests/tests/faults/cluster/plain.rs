@@ -113,7 +113,7 @@ fn any_node_serves_all_keys() {
     assert_eq!(seen.len(), 300, "a scan goes through all shards");
     assert!(render(&client.call("RANDOMKEY")).contains("key"));
     client.check("WAIT 0 100", "0");
-    client.check_matches("SINTER key1 key2", "CROSSSLOT Keys in request don't hash to the same slot, and *");
+    client.check_matches("SINTERSTORE key1 key2", "CROSSSLOT Keys in request don't hash to the same slot, and *");
     let far = elsewhere(&cluster, "far");
     client.check(&format!("LPUSH {far} x"), "1");
     client.check(&format!("GET {far}"), "WRONGTYPE Operation against a key holding the wrong kind of value");

@@ -322,10 +322,12 @@ impl<'a> Worker<'a> {
         let in_service = self.shared.in_service.lock().unwrap().clone();
         self.connections.retain(|node, _| in_service.contains(node) || *node == address);
         if !self.connections.contains_key(&address) {
-            let options = Options { read_timeout: Some(WAIT_MAX), ..Options::default() };
-            let mut connection = Connection::open_with(address, options)?;
-            if self.follows_redirections {
-                connection.call(&["READWRITE"])?;
+            let options = || Options { read_timeout: Some(WAIT_MAX), ..Options::default() };
+            let mut connection = Connection::open_with(address, options())?;
+            if !self.follows_redirections {
+                let setting = connection.call(&["CONFIG", "GET", "forward-port"])?;
+                let port = setting.as_slice().and_then(|pair| render(&pair[1]).trim_matches('"').parse().ok());
+                connection = Connection::open_with(SocketAddr::new(address.ip(), port.unwrap()), options())?;
             }
             self.connections.insert(address, connection);
         }
