@@ -181,3 +181,25 @@ fn a_rename_to_a_key_that_is_being_loaded_is_no_deletion() {
     client.check("SET {b}1 new EX 1000", "OK");
     client.check_range("TTL {b}1", 900..=1000);
 }
+
+#[test]
+fn a_stalled_rename_does_not_delete_a_value_that_has_moved_back() {
+    let _permit = side_by_side();
+    let flags = [("--cluster-replicas", "0"), ("--forward-timeout", "60000"), ("--cluster-node-timeout", "60000")];
+    let mut faces = Faces::start(3, &flags);
+    let [source, destination, third] = ["a", "b", "c"].map(|key| faces.cluster.primary_of(key));
+    let (mut client, mut other) = (faces.plain(third), faces.plain(source));
+    let mut destination = faces.cluster.client(destination);
+    client.check("RPUSH a job", "1");
+    destination.check("CLIENT PAUSE 60000 WRITE", "OK");
+    client.send("RENAME a b");
+    wait_until("the copy waits", || destination.text("CLIENT LIST").contains("cmd=cluster|place"));
+    faces.cluster.pause(third);
+    destination.check("CLIENT UNPAUSE", "OK");
+    wait_until("the copy is placed", || destination.int("EXISTS b") == 1);
+    other.check("RENAME b a", "OK");
+    faces.cluster.resume(third);
+    client.expect_matches("ERR * neither was deleted");
+    other.check("LRANGE a 0 -1", r#"["job"]"#);
+    other.check("EXISTS b", "0");
+}

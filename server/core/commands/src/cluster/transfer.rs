@@ -54,7 +54,7 @@ fn hold(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     require_forwarder(cx)?;
     let (key, token) = (args.key()?, args.word()?);
     let now_ms = cx.engine.clock.steady_ms();
-    if cx.engine.key_holds.is_held(key.bytes, token, now_ms) {
+    if cx.engine.key_holds.delays_write(key.bytes, token, now_ms) {
         return Err(HELD);
     }
     if cx.store.access(key).is_some() {
@@ -91,7 +91,7 @@ pub const UNHOLD: Command = Command {
 
 fn unhold(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     require_forwarder(cx)?;
-    cx.engine.key_holds.release(args.word()?, args.word()?, cx.engine.clock.steady_ms());
+    cx.engine.key_holds.release(args.word()?, args.word()?);
     cx.reply.ok();
     REPLIED
 }
@@ -103,7 +103,7 @@ pub const PLACE: Command = Command {
     args: &[
         key("key", KeyAccess::Write),
         one_of("command", &[token("rename", "RENAME"), token("copy", "COPY")]),
-        one_of("replaced", &[token("any", "ANY"), token("none", "NONE"), text("digest")]),
+        text("expected"),
         text("value").many(),
     ],
     flags: WRITES.union(Flags::DENYOOM).union(Flags::AWAITS_REPLICAS),
@@ -114,16 +114,23 @@ fn place(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     require_forwarder(cx)?;
     let key = args.key()?;
     let event = if args.word()? == b"COPY" { "copy_to" } else { "rename_to" };
-    let (replaced, expiry) = (args.word()?, args.word()?);
+    let (expected, expiry) = (args.word()?, args.word()?);
     let written_ms = u64::try_from(args.int()?).map_err(|_| ErrorReply::NotInteger)?;
     let flags = u32::try_from(args.int()?).map_err(|_| ErrorReply::NotInteger)?;
     let payload = args.word()?;
     let tags: Vec<&[u8]> = args.rest().collect();
-    if cx.engine.key_holds.is_held(key.bytes, b"", cx.engine.clock.steady_ms()) {
+    if cx.engine.key_holds.delays_write(key.bytes, b"", cx.engine.clock.steady_ms()) {
         return Err(HELD);
     }
     let exists = cx.store.peek(key).is_some();
-    if replaced != b"ANY" && exists && (replaced == b"NONE" || !has_digest(cx, key, replaced)) {
+    let is_expected = match expected {
+        b"ANY" => true,
+        b"NONE" => !exists,
+        // An earlier copy that a failover may have lost.
+        [b'?', digest @ ..] => !exists || has_digest(cx, key, digest),
+        digest => exists && has_digest(cx, key, digest),
+    };
+    if !is_expected {
         cx.reply.int(0);
         return REPLIED;
     }
@@ -160,8 +167,10 @@ fn remove(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     require_forwarder(cx)?;
     let (key, token, expected) = (args.key()?, args.word()?, args.word()?);
     let exists = cx.store.peek(key).is_some();
+    let was_held = cx.engine.key_holds.release(key.bytes, token);
     if exists {
-        if !has_digest(cx, key, expected) {
+        // Without the hold, an equal value may have been written again. The copy may even have moved back here.
+        if !(was_held || token.is_empty()) || !has_digest(cx, key, expected) {
             cx.reply.int(0);
             return REPLIED;
         }
@@ -170,7 +179,6 @@ fn remove(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         cx.event(EventClass::Generic, if token.is_empty() { "del" } else { "rename_from" }, key.bytes);
         cx.replicate(&[b"DEL", key.bytes]);
     }
-    let was_held = cx.engine.key_holds.release(key.bytes, token, cx.engine.clock.steady_ms());
     cx.reply.int(match (exists, was_held) {
         (true, _) => 1,
         (false, true) => 2,

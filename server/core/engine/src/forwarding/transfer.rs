@@ -3,12 +3,11 @@
 //! ```text
 //! source:       CLUSTER HOLD     delays writes to the key, and returns its value with a digest   (COPY: CLUSTER EXPORT)
 //! destination:  CLUSTER PLACE    stores it, and replies once the replicas in sync have it
-//! source:       CLUSTER REMOVE   deletes the key if it still has that digest, and ends the hold
+//! source:       CLUSTER REMOVE   deletes the key if it still has the hold and that digest
 //! ```
 //!
-//! The source is deleted last, so whichever node fails, one of the keys has the value. The digest alone protects concurrent
-//! writes: if the source has changed, the command starts over, and replaces only its own earlier copy. The hold lets it
-//! succeed while others keep writing. It may lapse, or be lost with a failover or a slot move.
+//! The source is deleted last, so whichever node fails, one of the keys has the value. A write ends a hold that has lapsed, and
+//! a failover or a slot move loses it. The command then starts over, and replaces only its own earlier copy, unchanged.
 //!
 //! If the source is gone by the last step, the copy is removed again. Otherwise it would outlive a flush or an invalidation, or
 //! double a value that a client has taken after the hold had lapsed.
@@ -24,7 +23,7 @@ use larder_wire::slot;
 const ROUNDS_MAX: usize = 16;
 
 const BOTH_WRITTEN: &[u8] =
-    b"-ERR the keys are on different shards, and were written during the transfer; both still exist\r\n";
+    b"-ERR the keys are on different shards, and were written during the transfer; neither was deleted\r\n";
 
 const SOURCE_TAKEN: &[u8] =
     b"-ERR the keys are on different shards, and the source was deleted after it had been copied\r\n";
@@ -117,14 +116,14 @@ impl Transfer {
         let Some([digest, value @ ..]) = words.as_deref() else { return fail(reply) };
         self.has_hold = self.kind != TransferKind::Copy;
         self.digest = digest.to_vec();
-        let expected: &[u8] = match &self.placed {
-            PlacedCopy::Confirmed(placed) if placed == digest => return self.remove(),
-            PlacedCopy::Confirmed(placed) | PlacedCopy::Unconfirmed(placed) => placed,
-            PlacedCopy::None if self.replaces => b"ANY",
-            PlacedCopy::None => b"NONE",
+        let expected = match &self.placed {
+            PlacedCopy::Confirmed(placed) => placed.clone(),
+            PlacedCopy::Unconfirmed(placed) => [b"?", &placed[..]].concat(),
+            PlacedCopy::None if self.replaces => b"ANY".to_vec(),
+            PlacedCopy::None => b"NONE".to_vec(),
         };
         let event: &[u8] = if self.kind == TransferKind::Copy { b"COPY" } else { b"RENAME" };
-        let mut words = vec![&b"CLUSTER"[..], b"PLACE", &self.destination, event, expected];
+        let mut words = vec![&b"CLUSTER"[..], b"PLACE", &self.destination, event, &expected];
         words.extend(value);
         self.step = TransferStep::Place;
         NextStep::Send(vec![StepRequest { db: self.db, ..StepRequest::for_key(&self.destination, &words) }])
@@ -158,7 +157,7 @@ impl Transfer {
 
     fn after_remove(&mut self, reply: &[u8]) -> NextStep {
         self.rounds += 1;
-        self.has_hold &= ![REMOVED, GONE_WHILE_HELD, GONE].contains(&reply);
+        self.has_hold &= !reply.starts_with(b":");
         match reply {
             REMOVED => self.succeed(),
             GONE_WHILE_HELD => self.take_back(true),

@@ -609,7 +609,9 @@ impl Call<'_> {
         }
         let now_ms = self.engine.clock.steady_ms();
         let names_held_key = |info: &CommandInfo, words: RequestWords<'_>| {
-            info.key_positions(words).into_iter().any(|at| self.engine.key_holds.is_held(words.get(at), b"", now_ms))
+            info.key_positions(words)
+                .into_iter()
+                .any(|at| self.engine.key_holds.delays_write(words.get(at), b"", now_ms))
         };
         match session.queue.as_ref().filter(|_| info.row.scope == LockScope::Transaction) {
             Some(queue) => queue.requests.iter().any(|request| names_held_key(request.info, queue.words(request))),
