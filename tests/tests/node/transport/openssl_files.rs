@@ -102,7 +102,10 @@ pub const ACCEPTED: &[(&str, &str)] = &[
     ("RSA with SHA-224", "rsa ca; root ca; own -sha224"),
     ("RSA with SHA-3", "rsa ca; root ca; own -sha3-256"),
     ("valid since 1960", "during ca 1960 2090; dated 600101000000Z 490101000000Z -cert ca.crt -keyfile ca.key"),
-    ("a serial of 32 bytes", "own -set_serial 0x$(printf '7f%.0s' $(seq 32))"),
+    (
+        "a serial of 32 bytes",
+        "request own; openssl x509 -req -in own.csr -CA ca.crt -CAkey ca.key -set_serial 0x$(printf '7f%.0s' $(seq 32)) -out own.crt",
+    ),
     ("eight intermediates", "deep; sent $DEEP"),
     ("Ed25519", "openssl genpkey -algorithm ed25519 -out own.key; v1 own ca"),
     ("RSA-PSS", "rsa ca; root ca; own -sigopt rsa_padding_mode:pss -sigopt rsa_pss_saltlen:max"),
