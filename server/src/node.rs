@@ -19,6 +19,7 @@ pub use connector::Connector;
 pub use error::StartError as CannotStart;
 pub use error::{StartError, StopError};
 use fault_injection::SlotMoveBreakpoint;
+use larder_base::allocator;
 use larder_commands::table;
 use larder_config::{Config, LiveSettings, NamedVariants, NodeConfig};
 use larder_engine::clock::SystemClock;
@@ -74,6 +75,8 @@ impl Node {
         position: Option<usize>,
     ) -> Result<Node, StartError> {
         let NodeConfig { mut config, raw, machine, .. } = run;
+        // Free pages that the allocator returned during the start would make the node look smaller than it is.
+        allocator::purge();
         let bytes_before = process::anonymous_bytes();
         features::add_commands();
         table::rename(&config.rename_command).map_err(StartError::Rename)?;
