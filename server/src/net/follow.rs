@@ -229,8 +229,8 @@ async fn run_link(
         true => connect_quickly(Dialer::for_cluster(engine), (host, port)).await?,
         false => connect(&Dialer::new(engine, tls_to_primary(engine)?), (host, port), timeout).await?,
     };
-    let identity = engine.cluster.replica_identity();
-    let announced_epoch = identity.as_ref().map(|(_, data_epoch)| *data_epoch);
+    let options = handshake_options(engine, goal);
+    let announced_epoch = options.node.as_ref().map(|(_, data_epoch)| *data_epoch);
     let buffer = vec![0; READ_BYTES];
     let mut link = PrimaryLink {
         engine,
@@ -242,30 +242,7 @@ async fn run_link(
         is_in_cluster,
         announced_epoch,
     };
-    let config = engine.settings.config();
-    let announced_port = config.replica_announce_port;
-    let mut handshake = SyncHandshake::new(HandshakeOptions {
-        user: config.masteruser,
-        // Nodes of older versions do not know the proof. All nodes of a cluster have the same password.
-        password: if config.masterauth.is_empty() && engine.cluster.is_on() {
-            config.requirepass
-        } else {
-            config.masterauth
-        },
-        listening_port: match announced_port {
-            // As in Redis: the port at which others replicate from this node.
-            0 if (config.tls_replication || is_in_cluster && config.tls_cluster) && config.tls_port > 0 => {
-                config.tls_port
-            }
-            0 => engine.ports.announced(),
-            port => port,
-        },
-        announced_ip: config.replica_announce_ip,
-        position: goal.position.clone(),
-        requests_failover: goal.requests_takeover,
-        node: identity,
-        proof: engine.cluster.proof_for_primary(),
-    });
+    let mut handshake = SyncHandshake::new(options);
     let next = link.handshake(&mut handshake).await;
     if goal.requests_takeover {
         match &next {
@@ -305,6 +282,34 @@ async fn run_link(
     };
     engine.replication.set_link(goal.generation, LinkState::Connected)?;
     link.run_stream(StreamApplier::new(engine, goal.generation, db, link_addresses(&link.stream)), rest).await
+}
+
+/// What this node tells its primary.
+fn handshake_options(engine: &Engine, goal: &ReplicationGoal) -> HandshakeOptions {
+    let config = engine.settings.config();
+    let announced_port = config.replica_announce_port;
+    HandshakeOptions {
+        user: config.masteruser,
+        // Nodes of older versions do not know the proof. All nodes of a cluster have the same password.
+        password: if config.masterauth.is_empty() && engine.cluster.is_on() {
+            config.requirepass
+        } else {
+            config.masterauth
+        },
+        listening_port: match announced_port {
+            // As in Redis: the port at which others replicate from this node.
+            0 if (config.tls_replication || engine.cluster.is_on() && config.tls_cluster) && config.tls_port > 0 => {
+                config.tls_port
+            }
+            0 => engine.ports.announced(),
+            port => port,
+        },
+        announced_ip: config.replica_announce_ip,
+        position: goal.position.clone(),
+        requests_failover: goal.requests_takeover,
+        node: engine.cluster.replica_identity(),
+        proof: engine.cluster.proof_for_primary(),
+    }
 }
 
 /// Waits for the end of a probe. Returns `None` at once if there is none.

@@ -55,7 +55,9 @@ pub fn restore_key(cx: &mut Ctx<'_>, args: &mut Args<'_>, event: &'static str) -
         old_value.notify(cx, cx.session.db, key);
         if let Some((payload, fields)) = replicated {
             replicate_restore(cx, args.words(), key, (&payload, complete.as_deref()), &options, expiry);
-            fields.iter().for_each(|(&at, fields)| replicate_field_expiry(cx, key, at, fields));
+            for (&at, fields) in &fields {
+                replicate_field_expiry(cx, key, at, fields);
+            }
         }
     }
     Ok(())

@@ -475,17 +475,7 @@ impl Call<'_> {
             quota.end_command();
         }
         if let Ok(Err(error)) | Err(error) = &passed {
-            if session.is_primary() {
-                self.engine.stats.failed_on_replica(info.map_or("unknown", |info| &info.name), error);
-            }
-            reply.discard_reply();
-            reply.error(&self.engine.barrier.explain_busy(error.clone()));
-            self.engine.stats.error(error.code());
-            if let Some(tracking) = session.tracking.as_mut().filter(|_| session.queue.is_none())
-                && !info.is_some_and(|info| info.row.flags.contains(Flags::KEEPS_CACHING))
-            {
-                tracking.caching = None;
-            }
+            self.write_error(info, error, session, reply);
         }
         // A write may run before the read that waits in front of it.
         let timing = session.read_timing.take_if(|timing| is_same(Some(timing.info), info));
@@ -530,6 +520,21 @@ impl Call<'_> {
         let closes =
             |error: &ErrorReply| error.closes_connection() || is_select_of_node && *error != ErrorReply::DbIndex;
         passed.flatten().unwrap_or_else(|error| if closes(&error) { Done::Close } else { Done::Replied })
+    }
+
+    /// Replaces what a command has written with its error, and counts the error.
+    fn write_error(&self, info: Option<&CommandInfo>, error: &ErrorReply, session: &mut Session, reply: &mut Reply) {
+        if session.is_primary() {
+            self.engine.stats.failed_on_replica(info.map_or("unknown", |info| &info.name), error);
+        }
+        reply.discard_reply();
+        reply.error(&self.engine.barrier.explain_busy(error.clone()));
+        self.engine.stats.error(error.code());
+        if let Some(tracking) = session.tracking.as_mut().filter(|_| session.queue.is_none())
+            && !info.is_some_and(|info| info.row.flags.contains(Flags::KEEPS_CACHING))
+        {
+            tracking.caching = None;
+        }
     }
 
     /// Holds back the reply at `start` until the command's writes are durable. With `quorum`, replies to reads also

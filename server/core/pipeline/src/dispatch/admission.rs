@@ -613,9 +613,11 @@ impl Call<'_> {
                 .into_iter()
                 .any(|at| self.engine.key_holds.delays_write(words.get(at), b"", now_ms))
         };
-        match session.queue.as_ref().filter(|_| info.row.scope == LockScope::Transaction) {
-            Some(queue) => queue.requests.iter().any(|request| names_held_key(request.info, queue.words(request))),
-            None => names_held_key(info, self.words),
+        match &session.queue {
+            Some(queue) if info.row.scope == LockScope::Transaction => {
+                queue.requests.iter().any(|request| names_held_key(request.info, queue.words(request)))
+            }
+            _ => names_held_key(info, self.words),
         }
     }
 

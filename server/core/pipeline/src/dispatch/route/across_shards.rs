@@ -93,7 +93,10 @@ impl Call<'_> {
     /// a write earlier, so it asks a primary, with the first key in the place of all.
     fn route_invalid(&self, info: &CommandInfo, view: &ClusterView) -> CommandRoute {
         let positions = info.key_positions(self.words);
-        let Some(&first) = positions.first().filter(|_| !view.is_primary) else { return CommandRoute::Local };
+        if view.is_primary || positions.is_empty() {
+            return CommandRoute::Local;
+        }
+        let first = positions[0];
         let mut words: Vec<&[u8]> = self.words.iter().collect();
         for at in positions {
             words[at] = words[first];
