@@ -43,6 +43,56 @@ fn a_value_of_any_type_arrives_with_its_expiry() {
 }
 
 #[test]
+fn a_consumer_that_has_read_nothing_stays_inactive() {
+    let _permit = side_by_side();
+    let faces = Faces::start(3, &[("--cluster-replicas", "0")]);
+    let mut client = faces.plain(0);
+    client.check("XGROUP CREATE a team 0 MKSTREAM", "OK");
+    client.check("XGROUP CREATECONSUMER a team worker", "1");
+    client.check("RENAME a b", "OK");
+    client.check_matches("XINFO CONSUMERS b team", r#"*"inactive", -1*"#);
+}
+
+#[test]
+fn a_rename_is_in_the_append_only_files_with_its_tags_and_flags() {
+    let _permit = side_by_side();
+    let flags = [("--cluster-replicas", "0"), ("--appendonly", "yes"), ("--appendfsync", "always")];
+    let mut faces = Faces::start(3, &flags);
+    let mut client = faces.plain(0);
+    client.check("CACHE.SET a text TAGS 1 red", "OK");
+    client.check("MEMCACHED.FLAGS a 77", "1");
+    client.check("RENAME a b", "OK");
+    faces.cluster.kill_all();
+    faces.cluster.run_all();
+    faces.cluster.wait_until_healthy();
+    let mut client = faces.plain(0);
+    client.check("MGET a b", r#"[nil, "text"]"#);
+    client.check("CACHE.TAGS b", r#"["red"]"#);
+    client.check_matches("MEMCACHED.GET b get", "VALUE b 77 4*");
+}
+
+#[test]
+fn a_full_destination_evicts_or_leaves_the_source_alone() {
+    let _permit = side_by_side();
+    let faces = Faces::start(3, &[("--cluster-replicas", "0"), ("--compress-values", "no")]);
+    let mut client = faces.plain(0);
+    let mut destination = faces.cluster.client(faces.cluster.primary_of("b"));
+    let value = "x".repeat(100_000);
+    destination.check("CONFIG SET maxmemory 16mb maxmemory-policy noeviction", "OK");
+    let is_full = (0..1000).any(|number| destination.call(&format!("SET {{b}}{number} {value}")).is_error());
+    assert!(is_full);
+    client.check(&format!("SET a {value}"), "OK");
+    client.check_matches("RENAME a b", "OOM *");
+    client.check("APPEND a y", "100001");
+    client.check("EXISTS b", "0");
+
+    destination.check("CONFIG SET maxmemory-policy allkeys-lru", "OK");
+    client.check("RENAME a b", "OK");
+    client.check("STRLEN b", "100001");
+    client.check("EXISTS a", "0");
+}
+
+#[test]
 fn a_user_cannot_reach_other_keys_through_the_steps() {
     let _permit = side_by_side();
     let faces = Faces::start(3, &[("--cluster-replicas", "0"), ("--user", "app on >hush ~a ~b +@all")]);

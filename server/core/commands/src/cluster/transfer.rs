@@ -74,7 +74,7 @@ fn reply_key(cx: &mut Ctx<'_>, key: Key<'_>) {
     for number in [entry.expiry().unwrap_or(0), written_ms, u64::from(labels.flags)] {
         cx.reply.text(Digits::new().format(number));
     }
-    cx.reply.bulk(&dump_payload(entry, RdbVersion::V10, false));
+    cx.reply.bulk(&dump_payload(entry, RdbVersion::V11, false));
     for tag in &labels.tags {
         cx.reply.bulk(tag);
     }
