@@ -155,6 +155,8 @@ pub struct HealthSummary {
     pub silent: BTreeSet<Id>,
     /// The offset of each node in the stream of its shard.
     pub offsets: BTreeMap<Id, u64>,
+    /// The lowest version that the members run, if it is known. It falls again when a node is rolled back.
+    pub version: Option<ProtocolVersion>,
 }
 
 /// Why the control plane cannot continue.

@@ -5,6 +5,9 @@
 //! the log. To add something that older nodes cannot read, add a constant, make it [`ProtocolVersion::CURRENT`], and check the
 //! topology's version before using the addition.
 //!
+//! An addition that leaves nothing in the log or in files need not be recorded, which would rule out a rollback. For those, the
+//! leader sends the lowest version of the running builds in its [health summary](crate::control_plane::HealthSummary).
+//!
 //! Builds up to `3ac0d07` have neither field. They mark their version in the upper 40 bits of their incarnation, and look for it
 //! there. So every node still writes the last of those marks, and no further mark will be added.
 
@@ -26,12 +29,17 @@ impl ProtocolVersion {
     pub const LEASE_CONTRACT: ProtocolVersion = ProtocolVersion(6);
     /// The rule fields `site-winner`, `site-locks` and `site-invalidate-on`.
     pub const CONFLICT_FIELDS: ProtocolVersion = ProtocolVersion(7);
+    /// `CLUSTER DELIVER`, and the version in the health summary.
+    pub const DIRECT_MESSAGES: ProtocolVersion = ProtocolVersion(8);
 
     /// The version of this build.
-    pub const CURRENT: ProtocolVersion = ProtocolVersion::CONFLICT_FIELDS;
+    pub const CURRENT: ProtocolVersion = ProtocolVersion::DIRECT_MESSAGES;
 
-    /// The newest version that has a mark. Only later ones are recorded in the topology.
+    /// The newest version that has a mark.
     pub const MARKED_MAX: ProtocolVersion = ProtocolVersion::CONFLICT_FIELDS;
+
+    /// The leader records only later versions in the topology.
+    pub const UNRECORDED_MAX: ProtocolVersion = ProtocolVersion::DIRECT_MESSAGES;
 
     /// The version that is marked in an incarnation.
     pub fn marked_in(incarnation: u64) -> ProtocolVersion {

@@ -8,7 +8,6 @@ use larder_cluster::bus::{
     PeerRejection, VerifiedPeer, decode, encode,
 };
 use larder_cluster::id::Id;
-use larder_cluster::version::ProtocolVersion;
 use larder_engine::cluster::OpenLink;
 use larder_link::{Dialer, LinkError};
 use larder_tls::context::ClusterTls;
@@ -278,12 +277,11 @@ async fn send_messages(
     to: PeerIdentity,
     sent: &AtomicU64,
 ) {
-    let reads_all = to.version >= ProtocolVersion::SHARD_LEASES;
     let mut out = Vec::new();
     while let Some(message) = queue.recv().await {
         let mut next = Some(message);
         while let Some(message) = next {
-            let message = if reads_all { Some(message) } else { message.without_shard_leases() };
+            let message = message.readable_by(to.version);
             if let Some(bytes) = message.as_ref().map(encode).filter(|bytes| bytes.len() <= FRAME_BYTES_MAX) {
                 frames.push(&mut out, &bytes);
                 sent.fetch_add(1, Relaxed);

@@ -180,6 +180,7 @@ impl Bus {
         let voters = voters.iter().filter_map(|voter| topology.node_by_number(voter.0)).map(|(id, _)| id).collect();
         self.engine.cluster.set_control_status(ControlStatus { leadership, voters });
         self.engine.cluster.set_peers(status);
+        self.engine.cluster.set_running_version(control.health().version);
     }
 
     /// Whether an attempt to dial a node has ended. It may have failed, or reached another node at that address.

@@ -8,6 +8,7 @@ use crate::meeting::Invitation;
 use crate::orchestrator::{NodeReport, ReportReply, StopImpact};
 use crate::shard_lease::{LeaseMessage, PrimaryContact, Promise, PromiseRequest, QuietShards};
 use crate::topology::{NAME_BYTES_MAX, NODES_MAX, TopologyChange, decode_change, encode_change};
+use crate::version::ProtocolVersion;
 use std::time::Duration;
 
 /// The maximum length of an error text.
@@ -48,12 +49,16 @@ pub enum Message {
 }
 
 impl Message {
-    /// The part of the message that a node without shard leases can read. It would close the link otherwise.
-    pub fn without_shard_leases(self) -> Option<Message> {
+    /// The part of the message that a node of this version can read. It would close the link otherwise.
+    pub fn readable_by(self, version: ProtocolVersion) -> Option<Message> {
+        let lacks_shard_leases = version < ProtocolVersion::SHARD_LEASES;
         match self {
-            Message::Lease(_) | Message::QuietShards(_) => None,
-            Message::Report { sent_us, report } => {
+            Message::Lease(_) | Message::QuietShards(_) if lacks_shard_leases => None,
+            Message::Report { sent_us, report } if lacks_shard_leases => {
                 Some(Message::Report { sent_us, report: NodeReport { contact: None, stream_epoch: None, ..report } })
+            }
+            Message::Health(health) if version < ProtocolVersion::DIRECT_MESSAGES => {
+                Some(Message::Health(HealthSummary { version: None, ..health }))
             }
             other => Some(other),
         }
@@ -161,13 +166,16 @@ pub fn encode(message: &Message) -> Vec<u8> {
             to.byte(9).number(*number).id(cluster).id(&former.unwrap_or(NO_ID)).flag(*sender_stays);
             to.text(host).number((*bus_port).into());
         }
-        Message::Health(HealthSummary { silent, offsets }) => {
-            to.byte(5).list(silent.iter(), |to, id| {
+        Message::Health(HealthSummary { silent, offsets, version }) => {
+            to.byte(if version.is_some() { 17 } else { 5 }).list(silent.iter(), |to, id| {
                 to.id(id);
             });
             to.list(offsets.iter(), |to, (id, offset)| {
                 to.id(id).number(*offset);
             });
+            if let Some(version) = version {
+                to.number(version.0.into());
+            }
         }
     }
     debug_assert!(to.0.len() <= FRAME_BYTES_MAX);
@@ -232,9 +240,10 @@ pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
             };
             Message::ChangeOutcome { number, outcome }
         }
-        5 => Message::Health(HealthSummary {
+        5 | 17 => Message::Health(HealthSummary {
             silent: from.list(NODES_MAX, ByteReader::id)?.into_iter().collect(),
             offsets: from.list(NODES_MAX, |from| Ok((from.id()?, from.number()?)))?.into_iter().collect(),
+            version: if kind == 17 { Some(ProtocolVersion(from.small()?)) } else { None },
         }),
         6 => Message::FailOver { number: from.number()?, node: from.id()?, forced: from.flag()? },
         7 => Message::PrepareStop { incarnation: from.number()? },

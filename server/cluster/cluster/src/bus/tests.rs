@@ -200,12 +200,15 @@ fn messages() -> impl Strategy<Value = Message> {
             node,
             forced
         }),
-        (vec(id(), 0..9), vec((id(), any::<u64>()), 0..9)).prop_map(|(silent, offsets)| {
-            Message::Health(HealthSummary {
-                silent: silent.into_iter().collect(),
-                offsets: offsets.into_iter().collect(),
-            })
-        }),
+        (vec(id(), 0..9), vec((id(), any::<u64>()), 0..9), any::<Option<u16>>()).prop_map(
+            |(silent, offsets, version)| {
+                Message::Health(HealthSummary {
+                    silent: silent.into_iter().collect(),
+                    offsets: offsets.into_iter().collect(),
+                    version: version.map(ProtocolVersion),
+                })
+            }
+        ),
         any::<u64>().prop_map(|incarnation| Message::PrepareStop { incarnation }),
         "[a-z ]{0,20}".prop_map(Message::Policies),
         (any::<u64>(), any::<u16>(), any::<bool>(), "[a-z0-9.]{0,20}").prop_map(|(number, bus_port, is_on, host)| {

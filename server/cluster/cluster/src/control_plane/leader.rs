@@ -202,7 +202,9 @@ impl<D: Disk> ControlPlane<D> {
         };
         let turns =
             if silent == self.health.silent { self.topology.nodes().len().div_ceil(HEALTH_RECEIVERS_MAX) } else { 1 };
-        self.health = HealthSummary { silent, offsets };
+        // A new leader never hears from a node that is down.
+        let version = self.lowest_announced_version().or(self.health.version);
+        self.health = HealthSummary { silent, offsets, version };
         let turn = (self.ticks / HEALTH_TICKS) as usize % turns.max(1);
         let due = self.topology.nodes().keys().skip(turn).step_by(turns.max(1));
         let others = due.filter(|id| **id != self.me.node && !self.health.silent.contains(id));

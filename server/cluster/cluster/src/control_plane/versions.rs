@@ -25,7 +25,7 @@ impl<D: Disk> ControlPlane<D> {
     pub(super) fn raise_version(&mut self, now: Duration) {
         self.announced_versions.retain(|id, _| *id == self.me.node || self.topology.node(*id).is_some());
         let Some(version) = self.lowest_announced_version() else { return };
-        let is_newer = version > self.topology.version().max(ProtocolVersion::MARKED_MAX);
+        let is_newer = version > self.topology.version().max(ProtocolVersion::UNRECORDED_MAX);
         if is_newer && self.is_leader() && !self.pending.has(&RequestOrigin::Registration) {
             let change = TopologyChange::RaiseVersion { version };
             self.submit_as(now, RequestOrigin::Registration, ControlRequest::Change(change));
@@ -33,7 +33,7 @@ impl<D: Disk> ControlPlane<D> {
     }
 
     /// `None` until every member has announced a version since its registered start.
-    fn lowest_announced_version(&self) -> Option<ProtocolVersion> {
+    pub(super) fn lowest_announced_version(&self) -> Option<ProtocolVersion> {
         let mut lowest = self.announced_versions.get(&self.me.node)?.version;
         for (id, node) in self.topology.nodes() {
             let announced = self.announced_versions.get(id)?;

@@ -14,7 +14,7 @@ use super::slot_import::SlotMoves;
 use crate::clock::Clock;
 use larder_cluster::id::{Id, ShardId};
 use larder_cluster::topology::{Shard, Topology, TopologyChange};
-use larder_cluster::version::marked_incarnation;
+use larder_cluster::version::{ProtocolVersion, marked_incarnation};
 use larder_config::{NamedVariants, Routing};
 use larder_request::error_reply::ErrorReply;
 use larder_wire::slot::{SLOTS, Slot};
@@ -54,6 +54,7 @@ pub struct Cluster {
     peers: RwLock<Arc<PeerStatuses>>,
     pub bus: BusStats,
     control_status: Mutex<ControlStatus>,
+    has_direct_messages: AtomicBool,
     /// The cached replies to `CLUSTER SLOTS` for RESP2 and RESP3, without and with TLS.
     cached_slots_reply: [Mutex<Option<Arc<[u8]>>>; 4],
     pub(super) leaving: DepartureState,
@@ -270,6 +271,7 @@ impl Cluster {
             peers: RwLock::default(),
             bus: BusStats::default(),
             control_status: Mutex::default(),
+            has_direct_messages: AtomicBool::new(false),
             cached_slots_reply: Default::default(),
             leaving: DepartureState::default(),
             is_handing_over: AtomicBool::new(false),
@@ -435,6 +437,16 @@ impl Cluster {
     /// Sets who votes and who leads.
     pub fn set_control_status(&self, status: ControlStatus) {
         *self.control_status.lock() = status;
+    }
+
+    /// Sets the lowest version that the members run, as the leader has reported it.
+    pub fn set_running_version(&self, version: Option<ProtocolVersion>) {
+        self.has_direct_messages.store(version >= Some(ProtocolVersion::DIRECT_MESSAGES), Relaxed);
+    }
+
+    /// Whether all nodes are known to take `CLUSTER DELIVER`.
+    pub fn has_direct_messages(&self) -> bool {
+        self.has_direct_messages.load(Relaxed)
     }
 
     pub fn control_status(&self) -> ControlStatus {

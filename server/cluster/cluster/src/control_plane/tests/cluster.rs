@@ -270,7 +270,7 @@ impl SimulatedCluster {
         if let Some(host) = self.hosts.get_mut(&to) {
             let input = match input {
                 HostInput::Message(sender, message) if host.is_old() => {
-                    let Some(message) = message.without_shard_leases() else { return };
+                    let Some(message) = message.readable_by(ProtocolVersion::MANUAL_PLACEMENT) else { return };
                     HostInput::Message(sender, message)
                 }
                 input => input,
@@ -370,7 +370,7 @@ impl SimulatedCluster {
         let sender = (id(node), self.hosts[&node].control.me.number);
         let is_old = self.hosts[&node].is_old();
         for (to, message) in output.messages {
-            let message = if is_old { message.without_shard_leases() } else { Some(message) };
+            let message = if is_old { message.readable_by(ProtocolVersion::MANUAL_PLACEMENT) } else { Some(message) };
             if let Some(message) = message {
                 self.send(node, node_of(to), HostInput::Message(sender, message));
             }

@@ -32,7 +32,7 @@ fn the_version_rises_when_the_last_member_has_announced_it() {
     for announced in [of_old_build, of_earlier_start] {
         announce(&mut world, 4, announced);
         world.run_for(secs(5));
-        assert_eq!(world.topology().version(), ProtocolVersion::CURRENT);
+        assert_eq!(world.topology().version(), ProtocolVersion::MARKED_MAX);
         assert_eq!(world.topology().encode()[0], 2, "earlier builds can read the topology");
     }
     announce_next(&mut world, 4);
@@ -54,4 +54,20 @@ fn a_node_below_the_recorded_version_cannot_join() {
     assert!(world.topology().node(id(3)).is_none());
     world.joiner_version = NEXT;
     world.run_until("the upgraded node joins", |world| world.topology().node(id(3)).is_some());
+}
+
+#[test]
+fn all_nodes_learn_the_lowest_running_version_and_it_falls_with_a_rollback() {
+    let mut world = SimulatedCluster::serving(3, 4, &[]);
+    for version in [ProtocolVersion::CURRENT, ProtocolVersion::MARKED_MAX] {
+        for node in 1..=4 {
+            let incarnation = world.host(node).control.me.facts.incarnation;
+            let version = if node == 4 { version } else { ProtocolVersion::CURRENT };
+            announce(&mut world, node, AnnouncedVersion { incarnation, version });
+        }
+        world.run_until("all know the version", |world| {
+            world.hosts.values().all(|it| it.control.health().version == Some(version))
+        });
+        assert_eq!(world.topology().encode()[0], 2, "earlier builds can read the topology");
+    }
 }

@@ -89,5 +89,5 @@ fn a_cluster_with_an_older_node_refuses_absent_marker() {
     client.register(5, OLDER + (1 << 24));
     assert_eq!(client.node.cluster.view().topology.version(), ProtocolVersion::LEASE_CONTRACT);
     client.register(5, marked_incarnation(1));
-    assert_eq!(client.node.cluster.view().topology.version(), ProtocolVersion::CURRENT);
+    assert_eq!(client.node.cluster.view().topology.version(), ProtocolVersion::MARKED_MAX);
 }
