@@ -544,6 +544,7 @@ const CLUSTER: Command = Command {
             ..ROW
         },
         gathered::RUNON,
+        relay::DELIVER,
         relay::RELAY,
         relay::RELAYEVENTS,
         relay::RELAYTRACKING,

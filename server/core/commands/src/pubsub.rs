@@ -15,6 +15,7 @@ use super::*;
 use larder_engine::pubsub::SubscriptionKind;
 use larder_operations::publishing::{ChannelKind, MessageSource, count_receivers, count_remote_receivers, publish};
 use larder_operations::recording::Replicate;
+use larder_wire::slot;
 
 pub const COMMANDS: &[Command] = &[
     PSUBSCRIBE,
@@ -191,27 +192,69 @@ fn send(cx: &mut Ctx<'_>, args: &mut Args<'_>, kind: ChannelKind) -> Outcome {
     let (channel, message) = (args.word()?, args.word()?);
     let engine = cx.engine;
     let is_first_hop = engine.cluster.is_on() && cx.session.is_first_hop();
-    if is_first_hop && kind == ChannelKind::Regular {
-        cx.session.broadcast(engine, &[b"PUBLISH", channel, message]);
-    }
-    let mut receivers = if is_first_hop && engine.store.is_replica() {
-        if kind == ChannelKind::Shard {
-            cx.session.send_to_primary(engine, &[b"SPUBLISH", channel, message]);
-        }
-        // The message was just sent to the primary, and comes back through the replication stream.
-        count_receivers(engine, kind, channel)
-    } else {
-        let source = match kind {
-            ChannelKind::Regular => MessageSource::Broadcast,
-            ChannelKind::Shard if cx.session.kind.is_replay() => MessageSource::Repeated,
-            ChannelKind::Shard => MessageSource::Here,
-        };
-        cx.replicate_as_is();
-        publish(engine, kind, source, channel, message)
+    let mut receivers = match kind {
+        _ if !is_first_hop => publish_in_stream(cx, kind, channel, message),
+        ChannelKind::Regular => send_to_all_nodes(cx, channel, message),
+        ChannelKind::Shard => send_to_shard(cx, channel, message),
     };
     if cx.session.is_forwarder() || cx.session.is_on_forward_port(engine) {
         receivers += count_remote_receivers(engine, kind, channel);
     }
     cx.reply.count(receivers);
     REPLIED
+}
+
+/// Delivers a message here, and passes it on to this node's replicas.
+fn publish_in_stream(cx: &Ctx<'_>, kind: ChannelKind, channel: &[u8], message: &[u8]) -> usize {
+    cx.replicate_as_is();
+    publish(cx.engine, kind, source_of(kind, cx.session.kind.is_replay()), channel, message)
+}
+
+/// Each node gets the message by itself, so that a replica's subscribers do not depend on its primary.
+fn send_to_all_nodes(cx: &mut Ctx<'_>, channel: &[u8], message: &[u8]) -> usize {
+    let (engine, view) = (cx.engine, cx.engine.cluster.view());
+    if engine.cluster.has_direct_messages() {
+        cx.session.send_message(engine, view.other_nodes(), &[b"CLUSTER", b"DELIVER", channel, message]);
+        return deliver_here(engine, ChannelKind::Regular, channel, message);
+    }
+    // Nodes up to `3ac0d07` pass every message on to their replicas.
+    let primaries = view.topology.shards().values().map(|shard| shard.primary);
+    let alone = view.topology.nodes().iter().filter(|(_, node)| node.shard.is_none()).map(|(id, _)| *id);
+    cx.session.send_message(engine, primaries.chain(alone), &[b"PUBLISH", channel, message]);
+    if engine.store.is_replica() {
+        count_receivers(engine, ChannelKind::Regular, channel)
+    } else {
+        publish_in_stream(cx, ChannelKind::Regular, channel, message)
+    }
+}
+
+/// Sends a message to the members of its channel's shard. That may be another shard in a script or a transaction.
+fn send_to_shard(cx: &mut Ctx<'_>, channel: &[u8], message: &[u8]) -> usize {
+    let (engine, view) = (cx.engine, cx.engine.cluster.view());
+    let slot = slot::of(channel);
+    let Some(shard) = view.topology.owner(slot).and_then(|shard| view.topology.shard(shard)) else { return 0 };
+    if shard.primary == view.me {
+        return publish_in_stream(cx, ChannelKind::Shard, channel, message);
+    }
+    if engine.cluster.has_direct_messages() {
+        cx.session.send_message(engine, shard.members(), &[b"CLUSTER", b"DELIVER", channel, message, b"SHARD"]);
+        publish(engine, ChannelKind::Shard, MessageSource::Repeated, channel, message);
+    } else {
+        cx.session.send_message(engine, [shard.primary].into_iter(), &[b"SPUBLISH", channel, message]);
+    }
+    count_receivers(engine, ChannelKind::Shard, channel)
+}
+
+/// Delivers a message that each node gets by itself.
+pub fn deliver_here(engine: &Engine, kind: ChannelKind, channel: &[u8], message: &[u8]) -> usize {
+    publish(engine, kind, source_of(kind, engine.store.is_replica()), channel, message)
+}
+
+/// `is_copy` means that the primary of the channel's slot is another node.
+fn source_of(kind: ChannelKind, is_copy: bool) -> MessageSource {
+    match kind {
+        ChannelKind::Regular => MessageSource::Broadcast,
+        ChannelKind::Shard if is_copy => MessageSource::Repeated,
+        ChannelKind::Shard => MessageSource::Here,
+    }
 }

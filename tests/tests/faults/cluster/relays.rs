@@ -47,6 +47,10 @@ fn check_messages(writer: &mut TestClient, listener: &mut TestClient) {
         expected.push(format!(r#"["message", "news", "other{number}"]"#));
     }
     for channel in ["a", "b"] {
+        let ask = |question: &str| format!("EVAL \"return redis.call('pubsub', {question})\" 1 {channel}");
+        writer.check(&ask("'numsub', 'news'"), r#"["news", 1]"#);
+        writer.check(&ask("'channels', 'n*'"), r#"["news"]"#);
+        writer.check(&ask("'shardnumsub', 'a'"), r#"["a", 1]"#);
         writer.check(&format!("SPUBLISH {channel} text"), "1");
         expected.push(format!(r#"["smessage", "{channel}", "text"]"#));
     }
@@ -77,6 +81,79 @@ fn all_messages_arrive_once_after_a_failover_and_a_join() {
     drop(listener);
     let mut far = faces.plain(far_replica);
     wait_until("the other nodes relay nothing", || far.int("PUBLISH news late") == 0);
+}
+
+#[test]
+fn the_subscribers_of_a_replica_do_not_depend_on_its_primary() {
+    let _permit = side_by_side();
+    let flags = [("--cluster-replicas", "1"), ("--routing", "redirect"), ("--cluster-node-timeout", "60000")];
+    let mut faces = Faces::start(4, &flags);
+    let [(primary, replica), (far_primary, _)] = faces.two_shards();
+    let (mut near, mut far) = (faces.cluster.client(replica), faces.cluster.client(far_primary));
+    for client in [&mut near, &mut far] {
+        wait_until("messages go to each node", || {
+            client.int("PUBLISH probe 1");
+            faces.cluster.client(primary).text("INFO commandstats").contains("cluster|deliver")
+        });
+        faces.cluster.client(primary).check("CONFIG RESETSTAT", "OK");
+    }
+    let mut listeners = [faces.cluster.client(replica), faces.cluster.client(primary), faces.plain(replica)].map(resp3);
+    for listener in &mut listeners {
+        listener.send("SUBSCRIBE news");
+        listener.expect_matches("*subscribe*");
+    }
+    let [on_replica, on_primary, on_forward_port] = &mut listeners;
+    for listener in [&mut *on_replica, &mut *on_primary] {
+        listener.send("SSUBSCRIBE b");
+        listener.expect_matches("*subscribe*");
+    }
+
+    faces.cluster.pause(primary);
+    far.check("PUBLISH news far", "0");
+    near.check("PUBLISH news near", "2");
+    near.check("SPUBLISH b near", "1");
+    let expected = [r#"["message", "news", "far"]"#, r#"["message", "news", "near"]"#, r#"["smessage", "b", "near"]"#];
+    assert_eq!(pushes(on_replica, 3), expected);
+    assert_eq!(pushes(on_forward_port, 2), expected[..2]);
+
+    faces.cluster.resume(primary);
+    assert_eq!(pushes(on_primary, 3), expected);
+    // Nothing comes a second time through the stream.
+    let mut owner = faces.cluster.client(primary);
+    wait_until("the primary serves", || !owner.call("SPUBLISH b last").is_error());
+    assert_eq!(pushes(on_replica, 1), [r#"["smessage", "b", "last"]"#]);
+}
+
+#[test]
+fn a_shard_message_of_a_transaction_or_script_reaches_its_shard_from_any_node() {
+    let _permit = side_by_side();
+    let faces = Faces::start(4, &[("--cluster-replicas", "1"), ("--routing", "redirect")]);
+    let [(primary, replica), _] = faces.two_shards();
+    let mut listeners = [faces.cluster.client(primary), faces.cluster.client(replica), faces.plain(replica)].map(resp3);
+    for listener in &mut listeners {
+        listener.send("SSUBSCRIBE b");
+        listener.expect_matches("*subscribe*");
+    }
+    let mut expected = Vec::new();
+    let mut transact = |mut writer: TestClient, read: &str, text: String| {
+        writer.check("MULTI", "OK");
+        writer.check_all(&[read, &format!("SPUBLISH b {text}")], "QUEUED");
+        writer.check_matches("EXEC", "[*, *]");
+        expected.push(text);
+    };
+    transact(faces.cluster.client(replica), "PING", "port".to_owned());
+    for node in 0..4 {
+        // The key is on the other shard.
+        transact(faces.plain(node), "GET a", format!("key{node}"));
+        transact(faces.plain(node), "PING", format!("none{node}"));
+    }
+    faces.plain(replica).int("EVAL \"return redis.call('spublish', 'b', 'script')\" 1 a");
+    expected.push("script".to_owned());
+    expected.sort();
+    let expected: Vec<String> = expected.iter().map(|text| format!(r#"["smessage", "b", "{text}"]"#)).collect();
+    for listener in &mut listeners {
+        assert_eq!(pushes(listener, expected.len()), expected);
+    }
 }
 
 #[test]

@@ -15,6 +15,7 @@ const LAST_SLOTS: [i64; 3] = [5460, 10922, 16383];
 const REFUSALS: &[(&str, &str)] = &[
     ("CROSSSLOT *", "the keys of a script, a transaction or a write are on several shards"),
     ("ERR * applies to all nodes of the cluster here, *", "a transaction has a command that covers all nodes"),
+    ("EXECABORT * changes the connection, *", "a transaction on another node changes the connection"),
     ("ERR * option of SORT denied in Cluster mode *", "a pattern of SORT may name keys of other shards"),
 ];
 

@@ -1,8 +1,9 @@
-//! The commands by which another node asks for messages. See [`larder_engine::relays`].
+//! The commands by which another node sends messages, or asks for them. See [`larder_engine::relays`].
 
 use super::peer::{INTERNAL, require_forwarder};
 use crate::*;
 use larder_engine::pubsub::SubscriptionKind;
+use larder_operations::publishing::ChannelKind;
 use larder_operations::relaying;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -16,6 +17,24 @@ const RELAYS: Command = Command {
         .union(Flags::CHANGES_CONNECTION),
     ..INTERNAL
 };
+
+pub const DELIVER: Command = Command {
+    name: "DELIVER",
+    run: deliver,
+    summary: "Delivers a message that was published on another node. Used internally by cluster nodes.",
+    args: &[text("channel"), text("message"), token("shard", "SHARD").optional()],
+    flags: RELAYS.flags.union(Flags::ALLOW_BUSY).union(Flags::PASSES_LONG_RUN),
+    ..RELAYS
+};
+
+fn deliver(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    require_forwarder(cx)?;
+    let (channel, message) = (args.word()?, args.word()?);
+    let kind = if args.take("SHARD") { ChannelKind::Shard } else { ChannelKind::Regular };
+    pubsub::deliver_here(cx.engine, kind, channel, message);
+    cx.reply.ok();
+    REPLIED
+}
 
 pub const RELAY: Command = Command {
     name: "RELAY",

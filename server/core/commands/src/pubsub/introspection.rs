@@ -3,7 +3,7 @@
 use crate::help::HELP;
 use crate::*;
 use larder_base::glob;
-use larder_engine::pubsub::Channels;
+use larder_engine::pubsub::{Channels, SubscriptionKind};
 
 pub const PUBSUB: Command = Command {
     name: "PUBSUB",
@@ -28,7 +28,7 @@ const INTROSPECTION: Command = Command { since: "2.8.0", ..super::PUBSUB };
 const CHANNELS: Command = Command {
     name: "CHANNELS",
     reach: Some(Reach::AllNodes(ReplyMerge::Union)),
-    run: |cx, args| names(cx, args, |engine| &engine.pubsub.channels),
+    run: |cx, args| names(cx, args, SubscriptionKind::Channel),
     summary: "Returns the channels that have subscribers, optionally only those that match a pattern.",
     complexity: "O(N) for N channels",
     args: &[pattern("pattern").optional()],
@@ -37,28 +37,39 @@ const CHANNELS: Command = Command {
 
 const SHARDCHANNELS: Command = Command {
     name: "SHARDCHANNELS",
-    run: |cx, args| names(cx, args, |engine| &engine.pubsub.shard_channels),
+    run: |cx, args| names(cx, args, SubscriptionKind::ShardChannel),
     summary: "Returns the shard channels that have subscribers, optionally only those that match a pattern.",
     complexity: "O(N) for N shard channels",
     since: "7.0.0",
     ..CHANNELS
 };
 
-fn names(cx: &mut Ctx<'_>, args: &mut Args<'_>, of: fn(&Engine) -> &Channels) -> Outcome {
+fn names(cx: &mut Ctx<'_>, args: &mut Args<'_>, kind: SubscriptionKind) -> Outcome {
     if args.len() > 1 {
         return Err(ErrorReply::subcommand_syntax("PUBSUB", args.words().get(1)));
     }
     let pattern = args.peek();
-    let names = of(cx.engine).names(|name| pattern.is_none_or(|pattern| glob::matches(pattern, name, false)));
+    let is_wanted = |name: &[u8]| pattern.is_none_or(|pattern| glob::matches(pattern, name, false));
+    let channels = local_channels(cx.engine, kind);
+    let mut names = channels.names(is_wanted);
+    if answers_for_cluster(cx) {
+        for name in cx.engine.relays.remote.names(kind) {
+            if is_wanted(&name) && channels.subscribers(&name) == 0 {
+                names.push(name.into());
+            }
+        }
+    }
     cx.reply.array(names.len());
-    names.iter().for_each(|name| cx.reply.bulk(name));
+    for name in &names {
+        cx.reply.bulk(name);
+    }
     REPLIED
 }
 
 const NUMSUB: Command = Command {
     name: "NUMSUB",
     reach: Some(Reach::AllNodes(ReplyMerge::Counts)),
-    run: |cx, args| subscribers(cx, args, |engine| &engine.pubsub.channels),
+    run: |cx, args| subscribers(cx, args, SubscriptionKind::Channel),
     summary: "Returns the number of subscribers of each channel, not counting patterns.",
     complexity: "O(N) for N channels",
     args: &[text("channel").many().optional()],
@@ -68,7 +79,7 @@ const NUMSUB: Command = Command {
 const SHARDNUMSUB: Command = Command {
     name: "SHARDNUMSUB",
     reach: Some(Reach::AllNodes(ReplyMerge::Counts)),
-    run: |cx, args| subscribers(cx, args, |engine| &engine.pubsub.shard_channels),
+    run: |cx, args| subscribers(cx, args, SubscriptionKind::ShardChannel),
     summary: "Returns the number of subscribers of each shard channel.",
     complexity: "O(N) for N shard channels",
     since: "7.0.0",
@@ -76,11 +87,15 @@ const SHARDNUMSUB: Command = Command {
     ..INTROSPECTION
 };
 
-fn subscribers(cx: &mut Ctx<'_>, args: &mut Args<'_>, of: fn(&Engine) -> &Channels) -> Outcome {
+fn subscribers(cx: &mut Ctx<'_>, args: &mut Args<'_>, kind: SubscriptionKind) -> Outcome {
     cx.reply.array(args.len() * 2);
     for name in args.rest() {
+        let mut count = local_channels(cx.engine, kind).subscribers(name);
+        if answers_for_cluster(cx) {
+            cx.engine.relays.remote.each_match(kind, name, |_, _, subscribers| count += subscribers as usize);
+        }
         cx.reply.bulk(name);
-        cx.reply.count(of(cx.engine).subscribers(name));
+        cx.reply.count(count);
     }
     REPLIED
 }
@@ -95,8 +110,8 @@ const NUMPAT: Command = Command {
 
 fn numpat(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
     let mut count = cx.engine.pubsub.patterns.len();
-    if cx.session.is_on_forward_port(cx.engine) {
-        for pattern in cx.engine.relays.remote.patterns() {
+    if cx.session.sees_one_server(cx.engine) {
+        for pattern in cx.engine.relays.remote.names(SubscriptionKind::Pattern) {
             let mut is_here = false;
             cx.engine.pubsub.patterns.with_subscribers(&pattern, |_| is_here = true);
             count += usize::from(!is_here);
@@ -104,4 +119,13 @@ fn numpat(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
     }
     cx.reply.count(count);
     REPLIED
+}
+
+fn local_channels(engine: &Engine, kind: SubscriptionKind) -> &Channels {
+    if kind == SubscriptionKind::ShardChannel { &engine.pubsub.shard_channels } else { &engine.pubsub.channels }
+}
+
+/// Whether to add the subscriptions on the `forward-port` of other nodes. A script or a transaction cannot ask those nodes.
+fn answers_for_cluster(cx: &Ctx<'_>) -> bool {
+    cx.session.in_transaction() && cx.session.sees_one_server(cx.engine)
 }

@@ -48,8 +48,8 @@ pub struct AccessNeeded {
 impl AccessNeeded {
     /// Derives the requirement from a command's flags. `is_of_channels` is set for commands on shard channels.
     ///
-    /// After `READONLY` any member with the data may serve reads. Any member may serve subscriptions. Messages are published by
-    /// the primary, whose stream brings them to all members. In Redis the cluster bus does that, from any node.
+    /// After `READONLY` any member with the data may serve reads. Any member may serve subscriptions. Messages are forwarded to
+    /// the primary.
     pub fn new(flags: Flags, takes_replica: bool, is_of_channels: bool, uses_tls: bool) -> AccessNeeded {
         let allows_replica = match is_of_channels {
             true => !flags.contains(Flags::MAY_REPLICATE),

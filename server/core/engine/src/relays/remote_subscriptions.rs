@@ -71,7 +71,8 @@ impl RemoteSubscriptions {
         }
     }
 
-    pub fn patterns(&self) -> Vec<Box<[u8]>> {
-        self.kinds.read()[SubscriptionKind::Pattern as usize].keys().cloned().collect()
+    /// The channels or patterns of this kind that have subscribers.
+    pub fn names(&self, kind: SubscriptionKind) -> Vec<Box<[u8]>> {
+        self.kinds.read()[kind as usize].keys().cloned().collect()
     }
 }

@@ -2,9 +2,10 @@
 
 use super::{Session, SessionKind};
 use crate::Engine;
-use crate::cluster::ClusterView;
+use crate::cluster::{ClusterView, Health};
 use crate::forwarding::Forwarding;
 use crate::peer_reply::{OutgoingRequest, RemoteLease, encode_request, release_lease_request};
+use larder_cluster::id::Id;
 use larder_config::Routing;
 use larder_request::error_reply::ErrorReply;
 use larder_wire::slot;
@@ -28,6 +29,12 @@ impl Session {
     /// Whether the connection is one to `forward-port` or `forward-tls-port`, where the cluster is one standalone server.
     pub fn is_on_forward_port(&self, engine: &Engine) -> bool {
         self.is_of_client() && engine.cluster.is_forward_port(self.client.local.port())
+    }
+
+    /// Whether replies show the cluster as one standalone server: on `forward-port`, and in the scripts and transactions that
+    /// other nodes forward for their plain clients.
+    pub fn sees_one_server(&self, engine: &Engine) -> bool {
+        self.is_on_forward_port(engine) || self.is_forwarder() && self.in_transaction()
     }
 
     /// Whether the connection sees Redis Cluster and nothing else: `routing redirect` applies to it.
@@ -68,22 +75,17 @@ impl Session {
         self.forwarding.get_or_insert_default()
     }
 
-    /// Sends a pub/sub message to all other nodes. Primaries pass it on to their replicas.
-    pub fn broadcast(&mut self, engine: &Engine, words: &[&[u8]]) {
-        let view = engine.cluster.view();
+    /// Sends a pub/sub message to those of these nodes that may have subscribers.
+    pub fn send_message(&mut self, engine: &Engine, nodes: impl Iterator<Item = Id>, words: &[&[u8]]) {
+        let (view, peers) = (engine.cluster.view(), engine.cluster.peers());
         let request = encode_request(words.iter().copied());
-        let alone = view.topology.nodes().iter().filter(|(_, node)| node.shard.is_none()).map(|(id, _)| *id);
-        let primaries = view.topology.shards().values().map(|shard| shard.primary);
-        for to in primaries.chain(alone).filter(|id| *id != view.me) {
-            self.forwarding().send_without_reply(OutgoingRequest::without_reply(to, request.clone()));
-        }
-    }
-
-    /// Sends a pub/sub message to the primary of this node's shard.
-    pub fn send_to_primary(&mut self, engine: &Engine, words: &[&[u8]]) {
-        if let Some(shard) = engine.cluster.view().own_shard() {
-            let request = encode_request(words.iter().copied());
-            self.forwarding().send_without_reply(OutgoingRequest::without_reply(shard.primary, request));
+        for to in nodes {
+            // A primary may still serve while the leader cannot reach it.
+            let is_gone =
+                peers.get(&to).is_some_and(|peer| peer.health == Health::Failed) && !view.topology.is_primary(to);
+            if to != view.me && !is_gone {
+                self.forwarding().send_without_reply(OutgoingRequest::without_reply(to, request.clone()));
+            }
         }
     }
 

@@ -206,20 +206,10 @@ impl Call<'_> {
         if self.meets_lost_watch(info, slot_access.view, session) {
             return Ok(CommandRoute::WatchLost);
         }
-        // On a replica, a change of the functions is refused as in Redis Cluster.
-        let is_refused =
-            || changes_functions(info) && self.engine.store.is_replica() && session.sees_redis_cluster(self.engine);
         if runs_on_all_shards(info)
-            && !session.is_forwarder()
-            && session.kind != SessionKind::SlotImport
-            && !is_refused()
+            && let Some(route) = self.route_change_of_all_shards(info, slot_access.view, session)?
         {
-            if changes_functions(info) {
-                self.check_all_can_change(info, slot_access.view)?;
-            }
-            if session.queue.is_none() {
-                return self.route_to_all(info, slot_access.view);
-            }
+            return Ok(route);
         }
         if let Some(plan) = self.plan_for_nodes(info, slot_access.view, session)? {
             return route_to_nodes(info, plan, slot_access.view, session);
@@ -228,7 +218,7 @@ impl Call<'_> {
             // This node's role in the shard may have changed without its knowledge.
             return Err(ErrorReply::SlotUnserved);
         }
-        if info.has_shard_channels && self.takes_shard_channels(info, slots, slot_access.view, session) {
+        if self.takes_shard_channels(info, flags, slots, slot_access.view, session) {
             return Ok(CommandRoute::Local);
         }
         self.check_cross_slot(info, slots, session)?;
@@ -272,6 +262,26 @@ impl Call<'_> {
         }
     }
 
+    /// Routes a command that always runs on all shards. `None` if it is queued, or for this node alone to run or refuse.
+    fn route_change_of_all_shards(
+        &self,
+        info: &'static CommandInfo,
+        view: &ClusterView,
+        session: &Session,
+    ) -> Result<Option<CommandRoute>, ErrorReply> {
+        if session.is_forwarder() || session.kind == SessionKind::SlotImport {
+            return Ok(None);
+        }
+        if changes_functions(info) {
+            if self.engine.store.is_replica() && session.sees_redis_cluster(self.engine) {
+                // It is refused, as in Redis Cluster.
+                return Ok(None);
+            }
+            self.check_all_can_change(info, view)?;
+        }
+        if session.queue.is_some() { Ok(None) } else { self.route_to_all(info, view).map(Some) }
+    }
+
     /// Routes a command without keys that may concern other nodes, or the `EXEC` of such commands.
     fn route_without_keys(
         &self,
@@ -301,21 +311,39 @@ impl Call<'_> {
         }
     }
 
-    /// Whether this node runs a command on shard channels that it would otherwise leave to their primary. On `forward-port`,
-    /// the messages for subscribers are relayed. As in Redis Cluster, a replica accepts messages for its own shard.
+    /// Whether this node runs a command on shard channels, or a transaction with one, that it would otherwise leave to their
+    /// primary. `flags` and `slots` include those of queued commands.
     fn takes_shard_channels(
         &self,
         info: &CommandInfo,
+        flags: Flags,
         slots: Option<KeySlots>,
         view: &ClusterView,
         session: &Session,
     ) -> bool {
-        if !info.row.flags.contains(Flags::MAY_REPLICATE) {
-            return session.is_on_forward_port(self.engine);
+        let has_shard_channels = match &session.queue {
+            Some(queue) if info.row.scope == LockScope::Transaction => {
+                queue.requests.iter().any(|request| request.info.has_shard_channels)
+            }
+            _ => info.has_shard_channels,
+        };
+        if !has_shard_channels {
+            return false;
         }
-        self.engine.store.is_replica()
-            && session.sees_redis_cluster(self.engine)
-            && slots.is_some_and(|slots| view.is_in_own_shard(slots.first))
+        if session.sees_redis_cluster(self.engine) {
+            // As in Redis Cluster, a replica accepts messages for its own shard.
+            let is_own = slots.is_some_and(|slots| !slots.crosses && view.is_in_own_shard(slots.first));
+            return is_own
+                && self.engine.store.is_replica()
+                && flags.contains(Flags::MAY_REPLICATE)
+                && !flags.contains(Flags::WRITE);
+        }
+        if info.row.flags.contains(Flags::MAY_REPLICATE) {
+            // A forwarded transaction runs where its keys are.
+            return session.is_forwarder() && session.queue.is_some();
+        }
+        // The messages for subscribers are relayed.
+        info.has_shard_channels && session.is_on_forward_port(self.engine)
     }
 
     /// Whether `cluster-allow-reads-when-down` lets this primary run the command.
