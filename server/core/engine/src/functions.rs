@@ -171,6 +171,14 @@ impl FunctionRegistry {
         was_relayed
     }
 
+    /// Drops the notes of [`FunctionRegistry::set_relayed`] for an argument that is a code, a name or a dump.
+    pub fn forget_relayed(&self, argument: &[u8]) {
+        self.set_relayed(argument, false);
+        for code in read_dump(argument).unwrap_or_default() {
+            self.set_relayed(&code, false);
+        }
+    }
+
     /// Loads a library and returns it.
     ///
     /// # Errors

@@ -1,8 +1,9 @@
 //! Function libraries belong to the cluster, whichever node gets a change and whichever was away.
 
+use crate::cluster::faces::Faces;
 use crate::cluster::side_by_side;
 use larder_tests::cluster::Cluster;
-use larder_tests::{TestClient, wait_until};
+use larder_tests::{TestClient, render, wait_until};
 
 /// The command that loads a library whose function of the same name returns a number.
 fn load(options: &str, name: &str, number: u32) -> String {
@@ -45,6 +46,27 @@ fn changes_in_a_transaction_reach_all_primaries_and_a_refused_one_reaches_none()
     client.check_all(&[&format!("SET {key} v"), &load("REPLACE", "a", 4)], "QUEUED");
     client.check("EXEC", "[OK, \"a\"]");
     check_everywhere(&cluster, "a", "4");
+}
+
+#[test]
+fn forward_port_confirms_no_change_twice() {
+    let _permit = side_by_side();
+    let faces = Faces::start(3, &[("--cluster-replicas", "0")]);
+    let [mut first, mut second, mut third] = [0, 1, 2].map(|node| faces.plain(node));
+    let exists = "ERR Library 'a' already exists";
+    first.check(&load("", "a", 1), "a");
+    second.check(&load("", "a", 1), exists);
+    first.check("MULTI", "OK");
+    first.check_all(&[&format!("GET {}", faces.key_of(2, "k")), &load("", "a", 1)], "QUEUED");
+    first.check("EXEC", &format!("[nil, error({exists})]"));
+
+    first.check("FUNCTION DELETE a", "OK");
+    third.check("FUNCTION DELETE a", "ERR Library not found");
+
+    first.check(&load("", "b", 1), "b");
+    let dump = first.call("FUNCTION DUMP");
+    let restore = [&b"FUNCTION"[..], b"RESTORE", dump.as_bytes().unwrap()];
+    assert_eq!(render(&second.call_words(&restore)), "ERR Library b already exists");
 }
 
 #[test]

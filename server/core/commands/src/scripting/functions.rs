@@ -171,7 +171,10 @@ fn once_per_primary<T>(
         }
         Err(error) => error,
     };
-    let was_relayed = || changes.iter().all(|change| functions.set_relayed(change.as_ref(), false));
+    // Cluster clients send no transactions through other nodes.
+    let is_of_plain_client = cx.session.is_forwarder() && cx.session.in_transaction();
+    let was_relayed =
+        || !is_of_plain_client && changes.iter().all(|change| functions.set_relayed(change.as_ref(), false));
     match in_effect() {
         Some(done) if is_relayed || cx.session.is_primary() || was_relayed() => Ok(done),
         _ => Err(error),

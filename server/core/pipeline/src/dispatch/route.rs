@@ -278,6 +278,12 @@ impl Call<'_> {
                 return Ok(None);
             }
             self.check_all_can_change(info, view)?;
+            if session.is_on_forward_port(self.engine) {
+                // Only a cluster client repeats a change on each primary, and expects a confirmation from each.
+                for argument in self.words.iter().skip(2) {
+                    self.engine.functions.forget_relayed(argument);
+                }
+            }
         }
         if session.queue.is_some() { Ok(None) } else { self.route_to_all(info, view).map(Some) }
     }
