@@ -26,7 +26,7 @@ const ROLE: Command = Command {
 };
 
 fn role_command(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
-    let shown = if cx.session.is_on_forward_port(cx.engine) { ShownRole::LonePrimary } else { ShownRole::Actual };
+    let shown = if cx.session.sees_one_server(cx.engine) { ShownRole::LonePrimary } else { ShownRole::Actual };
     role(&cx.engine.replication, shown, cx.reply);
     REPLIED
 }

@@ -90,6 +90,9 @@ fn every_forward_port_is_a_standalone_primary_and_every_port_a_cluster_node() {
         plain.check_matches("ROLE", r#"["master", #, []]"#);
         plain.check_matches("HELLO 3", r#"*"mode": "standalone", "role": "master"*"#);
         plain.check_matches("CLUSTER INFO", "*cluster_state:ok*");
+        plain.check("MULTI", "OK");
+        plain.check_all(&["EXISTS a", "ROLE", "INFO cluster"], "QUEUED");
+        plain.check_matches("EXEC", r#"[0, ["master", #, []], *cluster_enabled:0*]"#);
         // A replica would refuse a script that may write.
         plain.check("EVAL \"#!lua\\nreturn 1\" 0", "1");
 

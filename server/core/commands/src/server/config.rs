@@ -93,7 +93,7 @@ const ROW: Command = Command { since: "2.0.0", flags: ADMIN, ..SERVER };
 fn get(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let patterns: Vec<&[u8]> = args.rest().collect();
     let mut found = settings::matching(cx.engine, &patterns);
-    let is_standalone = cx.session.is_on_forward_port(cx.engine);
+    let is_standalone = cx.session.sees_one_server(cx.engine);
     for (name, value) in &mut found {
         // Clients tell the two faces of a cluster apart by these.
         match *name {

@@ -32,6 +32,8 @@ fn info(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let mut source = InfoSource::new(cx.engine, cx.now_ms());
     if cx.session.is_on_forward_port(cx.engine) {
         source.forward_port = Some(cx.session.client.local.port());
+    } else if cx.session.sees_one_server(cx.engine) {
+        source.forward_port = Some(cx.engine.settings.forward_port());
     }
     cx.reply.verbatim(&write_sections(&source, &requested));
     REPLIED
