@@ -125,6 +125,25 @@ fn the_subscribers_of_a_replica_do_not_depend_on_its_primary() {
 }
 
 #[test]
+fn a_replica_that_counts_as_failed_gets_its_messages_when_it_resumes() {
+    let _permit = side_by_side();
+    let mut faces = Faces::start(4, &[("--cluster-replicas", "1")]);
+    let [(_, replica), (far_primary, _)] = faces.two_shards();
+    let (mut writer, mut listener) = (faces.plain(far_primary), resp3(faces.plain(replica)));
+    listener.send("SUBSCRIBE news");
+    listener.expect_matches("*subscribe*");
+    wait_until("messages go to each node", || {
+        writer.int("PUBLISH probe 1");
+        faces.cluster.client(replica).text("INFO commandstats").contains("cluster|deliver")
+    });
+    faces.cluster.pause(replica);
+    wait_until("the replica counts as failed", || writer.text("CLUSTER NODES").contains("fail"));
+    writer.int("PUBLISH news late");
+    faces.cluster.resume(replica);
+    assert_eq!(pushes(&mut listener, 1), [r#"["message", "news", "late"]"#]);
+}
+
+#[test]
 fn a_shard_message_of_a_transaction_or_script_reaches_its_shard_from_any_node() {
     let _permit = side_by_side();
     let faces = Faces::start(4, &[("--cluster-replicas", "1"), ("--routing", "redirect")]);

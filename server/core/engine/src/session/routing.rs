@@ -11,6 +11,9 @@ use larder_request::error_reply::ErrorReply;
 use larder_wire::slot;
 use std::sync::atomic::Ordering::Relaxed;
 
+/// How long a node that has failed still gets messages. It may only be paused, with its subscribers connected.
+const FAILED_GETS_MESSAGES_MS: u64 = 60_000;
+
 impl Session {
     /// The routing of the connection's commands. It depends on the port of the connection.
     fn routing(&self, engine: &Engine) -> Routing {
@@ -79,11 +82,12 @@ impl Session {
     pub fn send_message(&mut self, engine: &Engine, nodes: impl Iterator<Item = Id>, words: &[&[u8]]) {
         let (view, peers) = (engine.cluster.view(), engine.cluster.peers());
         let request = encode_request(words.iter().copied());
+        let gone_ms = engine.clock.now_ms().saturating_sub(FAILED_GETS_MESSAGES_MS);
         for to in nodes {
-            // A primary may still serve while the leader cannot reach it.
             let is_gone =
-                peers.get(&to).is_some_and(|peer| peer.health == Health::Failed) && !view.topology.is_primary(to);
-            if to != view.me && !is_gone {
+                peers.get(&to).is_some_and(|peer| peer.health == Health::Failed && peer.last_seen_ms < gone_ms);
+            // A primary may still serve while the leader cannot reach it.
+            if to != view.me && (!is_gone || view.topology.is_primary(to)) {
                 self.forwarding().send_without_reply(OutgoingRequest::without_reply(to, request.clone()));
             }
         }
