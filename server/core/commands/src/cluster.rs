@@ -553,6 +553,7 @@ const CLUSTER: Command = Command {
         transfer::PLACE,
         transfer::REMOVE,
         transfer::UNHOLD,
+        transfer::WATCH,
     ],
     ..ROW
 };

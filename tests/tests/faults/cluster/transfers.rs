@@ -235,9 +235,7 @@ fn a_rename_to_a_key_that_is_being_loaded_is_no_deletion() {
 #[test]
 fn a_stalled_rename_does_not_delete_a_value_that_has_moved_back() {
     let _permit = side_by_side();
-    let flags = [("--cluster-replicas", "0"), ("--forward-timeout", "60000"), ("--cluster-node-timeout", "60000")];
-    let mut faces = Faces::start(3, &flags);
-    let [source, destination, third] = ["a", "b", "c"].map(|key| faces.cluster.primary_of(key));
+    let (mut faces, [source, destination, third]) = patient_cluster();
     let (mut client, mut other) = (faces.plain(third), faces.plain(source));
     let mut destination = faces.cluster.client(destination);
     client.check("RPUSH a job", "1");
@@ -252,4 +250,51 @@ fn a_stalled_rename_does_not_delete_a_value_that_has_moved_back() {
     client.expect_matches("ERR * neither was deleted");
     other.check("LRANGE a 0 -1", r#"["job"]"#);
     other.check("EXISTS b", "0");
+}
+
+/// Three shards, and the primaries of the keys `a`, `b` and `c`. Nothing times out while a node is paused.
+fn patient_cluster() -> (Faces, [usize; 3]) {
+    let flags = [("--cluster-replicas", "0"), ("--forward-timeout", "60000"), ("--cluster-node-timeout", "60000")];
+    let faces = Faces::start(3, &flags);
+    let primaries = ["a", "b", "c"].map(|key| faces.cluster.primary_of(key));
+    (faces, primaries)
+}
+
+#[test]
+fn a_stalled_rename_does_not_take_back_the_equal_value_of_its_retry() {
+    let _permit = side_by_side();
+    let (mut faces, [source, destination, third]) = patient_cluster();
+    let (mut client, mut other) = (faces.plain(third), faces.plain(source));
+    let mut destination = faces.cluster.client(destination);
+    client.check("SET a value", "OK");
+    destination.check("CLIENT PAUSE 60000 WRITE", "OK");
+    client.send("RENAME a b");
+    wait_until("the copy waits", || destination.text("CLIENT LIST").contains("cmd=cluster|place"));
+    faces.cluster.pause(third);
+    destination.check("CLIENT UNPAUSE", "OK");
+    wait_until("the copy is placed", || destination.int("EXISTS b") == 1);
+    other.check("RENAME a b", "OK");
+    faces.cluster.resume(third);
+    client.expect_matches("ERR *");
+    other.check("MGET a b", r#"[nil, "value"]"#);
+}
+
+#[test]
+fn a_stalled_rename_does_not_overwrite_a_later_one() {
+    let _permit = side_by_side();
+    let (mut faces, [source, _, third]) = patient_cluster();
+    let (mut client, mut other) = (faces.plain(third), faces.plain(source));
+    let mut source = faces.cluster.client(source);
+    client.check("SET a old", "OK");
+    source.check("CLIENT PAUSE 60000 WRITE", "OK");
+    client.send("RENAME a b");
+    wait_until("the hold waits", || source.text("CLIENT LIST").contains("cmd=cluster|hold"));
+    faces.cluster.pause(third);
+    source.check("CLIENT UNPAUSE", "OK");
+    wait_until("the source is read", || source.text("INFO commandstats").contains("cmdstat_cluster|hold"));
+    other.check("SET a new", "OK");
+    other.check("RENAME a b", "OK");
+    faces.cluster.resume(third);
+    client.expect_matches("ERR no such key");
+    other.check("MGET a b", r#"[nil, "new"]"#);
 }

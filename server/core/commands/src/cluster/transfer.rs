@@ -22,6 +22,25 @@ const WRITES: Flags = Flags::WRITE.union(Flags::PASSES_HOLD);
 
 const HELD: ErrorReply = ErrorReply::text("TRYAGAIN The key is being renamed");
 
+const OUTDATED: ErrorReply = ErrorReply::text("TRYAGAIN The destination may have been written during the transfer");
+
+pub const WATCH: Command = Command {
+    name: "WATCH",
+    run: watch,
+    summary: "Notices writes to the destination of a RENAME or COPY from another shard. Used internally by cluster nodes.",
+    args: &[key("key", KeyAccess::Read), text("token")],
+    operation: KeyOperation::Bookkeeping,
+    ..INTERNAL
+};
+
+fn watch(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    require_forwarder(cx)?;
+    let (key, token) = (args.key()?, args.word()?);
+    cx.engine.key_holds.watch(key.bytes, token, cx.engine.clock.steady_ms());
+    cx.reply.ok();
+    REPLIED
+}
+
 pub const EXPORT: Command = Command {
     name: "EXPORT",
     run: export,
@@ -83,7 +102,7 @@ fn reply_key(cx: &mut Ctx<'_>, key: Key<'_>) {
 pub const UNHOLD: Command = Command {
     name: "UNHOLD",
     run: unhold,
-    summary: "Ends the delay of CLUSTER HOLD. Used internally by cluster nodes.",
+    summary: "Ends a CLUSTER HOLD or CLUSTER WATCH. Used internally by cluster nodes.",
     args: &[text("key"), text("token")],
     reach: Some(Reach::ThisNode),
     ..INTERNAL
@@ -103,6 +122,7 @@ pub const PLACE: Command = Command {
     args: &[
         key("key", KeyAccess::Write),
         one_of("command", &[token("rename", "RENAME"), token("copy", "COPY")]),
+        text("token"),
         text("expected"),
         text("value").many(),
     ],
@@ -114,12 +134,17 @@ fn place(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     require_forwarder(cx)?;
     let key = args.key()?;
     let event = if args.word()? == b"COPY" { "copy_to" } else { "rename_to" };
-    let (expected, expiry) = (args.word()?, args.word()?);
+    let (token, expected, expiry) = (args.word()?, args.word()?, args.word()?);
     let written_ms = u64::try_from(args.int()?).map_err(|_| ErrorReply::NotInteger)?;
     let flags = u32::try_from(args.int()?).map_err(|_| ErrorReply::NotInteger)?;
     let payload = args.word()?;
     let tags: Vec<&[u8]> = args.rest().collect();
-    if cx.engine.key_holds.delays_write(key.bytes, b"", cx.engine.clock.steady_ms()) {
+    let (holds, now_ms) = (&cx.engine.key_holds, cx.engine.clock.steady_ms());
+    if !holds.accepts_copy(key.bytes, token, now_ms) {
+        return Err(OUTDATED);
+    }
+    let is_own = holds.has_copy(key.bytes, token);
+    if holds.delays_write(key.bytes, b"", now_ms) {
         return Err(HELD);
     }
     let exists = cx.store.peek(key).is_some();
@@ -138,6 +163,7 @@ fn place(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let placed = HashedKeys { range: KeyRange::default(), places: &[] };
     let engine = cx.engine;
     restore_key(cx, &mut Args::new(restore.words(), 1, placed, &engine.store), event)?;
+    holds.note_copy(key.bytes, token);
     if cx.store.entry(key).is_some() {
         cache::add_tags(cx, key, &tags);
         if flags != 0 {
@@ -149,15 +175,15 @@ fn place(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
             cx.replicate(&[b"CACHE.WRITTEN", key.bytes, Digits::new().format(written_ms).as_bytes()]);
         }
     }
-    cx.reply.int(1 + i64::from(exists));
+    cx.reply.int(1 + i64::from(exists && !is_own));
     REPLIED
 }
 
 pub const REMOVE: Command = Command {
     name: "REMOVE",
     run: remove,
-    summary: "Deletes a key that another shard has got, unless it has changed since. Used internally by cluster nodes.",
-    args: &[key("key", KeyAccess::Delete), text("token"), text("digest")],
+    summary: "Deletes the source or the copy of a RENAME, unless it has been written since. Used internally by cluster nodes.",
+    args: &[key("key", KeyAccess::Delete), text("token"), text("digest"), token("copy", "COPY").optional()],
     flags: WRITES,
     operation: KeyOperation::Delete,
     ..STEP
@@ -167,16 +193,17 @@ fn remove(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     require_forwarder(cx)?;
     let (key, token, expected) = (args.key()?, args.word()?, args.word()?);
     let exists = cx.store.peek(key).is_some();
+    let is_copy = args.take("COPY");
+    let is_own_copy = cx.engine.key_holds.has_copy(key.bytes, token);
     let was_held = cx.engine.key_holds.release(key.bytes, token);
     if exists {
-        // Without the hold, an equal value may have been written again. The copy may even have moved back here.
-        if !(was_held || token.is_empty()) || !has_digest(cx, key, expected) {
+        // The digest alone proves nothing: another command may have written an equal value.
+        if !(was_held || is_own_copy) || !has_digest(cx, key, expected) {
             cx.reply.int(0);
             return REPLIED;
         }
         cx.store.remove(key);
-        // Without a token, it is a copy that is taken back.
-        cx.event(EventClass::Generic, if token.is_empty() { "del" } else { "rename_from" }, key.bytes);
+        cx.event(EventClass::Generic, if is_copy { "del" } else { "rename_from" }, key.bytes);
         cx.replicate(&[b"DEL", key.bytes]);
     }
     cx.reply.int(match (exists, was_held) {

@@ -430,7 +430,7 @@ impl ForwardedRequest {
             None => run.steps.advance(&replies, self.cancel_reply.unwrap_or_default(), view, now_ms),
         };
         let must_send = matches!(next, NextStep::Send(_));
-        let mut undo = None;
+        let mut undo = Vec::new();
         let states: Vec<PartState> = match next {
             NextStep::Wait => return false,
             NextStep::Send(requests) => {
@@ -449,7 +449,7 @@ impl ForwardedRequest {
                 vec![PartState::Done(reply)]
             }
         };
-        outgoing.extend(undo.and_then(|request| self.without_reply(request, view, client)));
+        outgoing.extend(undo.into_iter().filter_map(|request| self.without_reply(request, view, client)));
         self.replace_parts(states);
         must_send
     }

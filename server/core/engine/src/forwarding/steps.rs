@@ -31,9 +31,9 @@ pub trait Steps: Send {
         false
     }
 
-    /// The request that releases what the steps so far hold on another node. It is returned once.
-    fn undo(&mut self) -> Option<StepRequest> {
-        None
+    /// The requests that release what the steps so far hold on other nodes. They are returned once.
+    fn undo(&mut self) -> Vec<StepRequest> {
+        Vec::new()
     }
 
     /// The slots of the keys that the command may write.

@@ -1,6 +1,7 @@
 //! `RENAME`, `RENAMENX` and `COPY` between two shards.
 //!
 //! ```text
+//! destination:  CLUSTER WATCH    notices writes to the key from now on
 //! source:       CLUSTER HOLD     delays writes to the key, and returns its value with a digest   (COPY: CLUSTER EXPORT)
 //! destination:  CLUSTER PLACE    stores it, and replies once the replicas in sync have it
 //! source:       CLUSTER REMOVE   deletes the key if it still has the hold and that digest
@@ -8,6 +9,9 @@
 //!
 //! The source is deleted last, so whichever node fails, one of the keys has the value. A write ends a hold that has lapsed, and
 //! a failover or a slot move loses it. The command then starts over, and replaces only its own earlier copy, unchanged.
+//!
+//! The watch protects the writes of others. A copy that comes after the hold may have lapsed overwrites none of them, and the
+//! command starts over. A copy is removed again only if it was the last write.
 //!
 //! If the source is gone by the last step, the copy is removed again. Otherwise it would outlive a flush or an invalidation, or
 //! double a value that a client has taken after the hold had lapsed.
@@ -28,7 +32,7 @@ const BOTH_WRITTEN: &[u8] =
 const SOURCE_TAKEN: &[u8] =
     b"-ERR the keys are on different shards, and the source was deleted after it had been copied\r\n";
 
-/// The replies of `CLUSTER PLACE` beside 0: the destination was missing, or has been overwritten.
+/// The replies of `CLUSTER PLACE` beside 0: the destination was missing or had this command's copy, or had another value.
 const CREATED: &[u8] = b":1\r\n";
 const OVERWRITTEN: &[u8] = b":2\r\n";
 
@@ -49,6 +53,7 @@ pub struct Transfer {
     /// Identifies the hold in the whole cluster.
     token: String,
     step: TransferStep,
+    has_watch: bool,
     has_hold: bool,
     /// The digest of the value that was read last.
     digest: Vec<u8>,
@@ -60,6 +65,7 @@ pub struct Transfer {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum TransferStep {
+    Watch,
     Read,
     Place,
     Remove,
@@ -86,13 +92,27 @@ impl Transfer {
             db: None,
             replaces: kind == TransferKind::Rename,
             token,
-            step: TransferStep::Read,
+            step: TransferStep::Watch,
+            has_watch: false,
             has_hold: false,
             digest: Vec::new(),
             placed: PlacedCopy::None,
             has_overwritten: false,
             rounds: 0,
         }
+    }
+
+    fn watch(&mut self) -> Vec<StepRequest> {
+        self.step = TransferStep::Watch;
+        vec![StepRequest::for_key(&self.destination, &[b"CLUSTER", b"WATCH", &self.destination, self.token.as_bytes()])]
+    }
+
+    fn after_watch(&mut self, reply: &[u8]) -> NextStep {
+        if reply != b"+OK\r\n" {
+            return fail(reply);
+        }
+        self.has_watch = true;
+        NextStep::Send(self.read())
     }
 
     fn read(&mut self) -> Vec<StepRequest> {
@@ -123,7 +143,7 @@ impl Transfer {
             PlacedCopy::None => b"NONE".to_vec(),
         };
         let event: &[u8] = if self.kind == TransferKind::Copy { b"COPY" } else { b"RENAME" };
-        let mut words = vec![&b"CLUSTER"[..], b"PLACE", &self.destination, event, &expected];
+        let mut words = vec![&b"CLUSTER"[..], b"PLACE", &self.destination, event, self.token.as_bytes(), &expected];
         words.extend(value);
         self.step = TransferStep::Place;
         NextStep::Send(vec![StepRequest { db: self.db, ..StepRequest::for_key(&self.destination, &words) }])
@@ -133,7 +153,7 @@ impl Transfer {
         match reply {
             CREATED | OVERWRITTEN if self.kind == TransferKind::Copy => self.succeed(),
             CREATED | OVERWRITTEN => {
-                self.has_overwritten |= reply == OVERWRITTEN && matches!(self.placed, PlacedCopy::None);
+                self.has_overwritten |= reply == OVERWRITTEN;
                 self.placed = PlacedCopy::Confirmed(self.digest.clone());
                 self.remove()
             }
@@ -141,7 +161,7 @@ impl Transfer {
             b":0\r\n" => NextStep::Finish(BOTH_WRITTEN.to_vec()),
             _ if reply.starts_with(b"-NOTDURABLE ") => {
                 // The reply does not tell.
-                self.has_overwritten |= self.replaces && matches!(self.placed, PlacedCopy::None);
+                self.has_overwritten |= self.replaces || !matches!(self.placed, PlacedCopy::None);
                 self.placed = PlacedCopy::Unconfirmed(self.digest.clone());
                 NextStep::StartOver(reply.to_vec())
             }
@@ -162,7 +182,7 @@ impl Transfer {
             REMOVED => self.succeed(),
             GONE_WHILE_HELD => self.take_back(true),
             GONE => self.take_back(false),
-            CHANGED if self.rounds < ROUNDS_MAX => NextStep::Send(self.read()),
+            CHANGED if self.rounds < ROUNDS_MAX => NextStep::Send(self.watch()),
             CHANGED => NextStep::Finish(BOTH_WRITTEN.to_vec()),
             _ => fail(reply),
         }
@@ -177,7 +197,7 @@ impl Transfer {
             return NextStep::Finish(SOURCE_TAKEN.to_vec());
         }
         self.step = TransferStep::TakeBack { is_done };
-        let words = [&b"CLUSTER"[..], b"REMOVE", &self.destination, b"", digest];
+        let words = [&b"CLUSTER"[..], b"REMOVE", &self.destination, self.token.as_bytes(), digest, b"COPY"];
         NextStep::Send(vec![StepRequest::for_key(&self.destination, &words)])
     }
 
@@ -208,12 +228,13 @@ fn fail(reply: &[u8]) -> NextStep {
 
 impl Steps for Transfer {
     fn begin(&mut self, _: &ClusterView) -> Result<Vec<StepRequest>, ErrorReply> {
-        Ok(self.read())
+        Ok(self.watch())
     }
 
     fn advance(&mut self, replies: &[Option<&[u8]>], _: &[u8], _: &ClusterView, _: u64) -> NextStep {
         let [Some(reply)] = replies else { return NextStep::Wait };
         match self.step {
+            TransferStep::Watch => self.after_watch(reply),
             TransferStep::Read => self.after_read(reply),
             TransferStep::Place => self.after_place(reply),
             TransferStep::Remove => self.after_remove(reply),
@@ -222,12 +243,17 @@ impl Steps for Transfer {
     }
 
     fn is_repeatable(&self) -> bool {
-        self.step == TransferStep::Read
+        matches!(self.step, TransferStep::Watch | TransferStep::Read)
     }
 
-    fn undo(&mut self) -> Option<StepRequest> {
-        let words = [&b"CLUSTER"[..], b"UNHOLD", &self.source, self.token.as_bytes()];
-        std::mem::take(&mut self.has_hold).then(|| StepRequest::for_key(&self.source, &words))
+    fn undo(&mut self) -> Vec<StepRequest> {
+        let mut requests = Vec::new();
+        for (key, is_set) in [(&self.source, &mut self.has_hold), (&self.destination, &mut self.has_watch)] {
+            if std::mem::take(is_set) {
+                requests.push(StepRequest::for_key(key, &[b"CLUSTER", b"UNHOLD", key, self.token.as_bytes()]));
+            }
+        }
+        requests
     }
 
     fn slots(&self) -> Vec<u16> {
