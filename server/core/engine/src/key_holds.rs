@@ -8,7 +8,10 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// How long a hold delays writes. After that, the first write ends it.
-const HOLD_MS: u64 = 1000;
+const HOLD_MS: u64 = 2000;
+
+/// The longest wait of a copy for replicas. Then the hold of its source is renewed, and it waits again.
+pub const RENEWAL_MS: u64 = 500;
 
 /// How much longer a hold or a watch is kept if nothing ends it.
 const KEPT_MS: u64 = 10_000;
@@ -38,8 +41,20 @@ struct Watch {
     held_until_ms: u64,
     /// Whether others have written the key since the watch was last set.
     is_written: bool,
-    /// Whether the last write of the key was this command's copy.
-    has_copy: bool,
+    copy: CopyState,
+    /// The reply of `CLUSTER PLACE` since the watch was last set.
+    reply: Option<i64>,
+}
+
+/// What has become of the copy that a command has placed on a watched key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum CopyState {
+    /// It has placed none on this node.
+    #[default]
+    None,
+    /// The copy was the last write.
+    Intact,
+    Written,
 }
 
 impl Keys {
@@ -73,7 +88,9 @@ impl KeyHolds {
         }
         for watch in keys.watches.get_mut(key).into_iter().flatten() {
             watch.is_written = true;
-            watch.has_copy = false;
+            if watch.copy == CopyState::Intact {
+                watch.copy = CopyState::Written;
+            }
         }
         false
     }
@@ -85,13 +102,26 @@ impl KeyHolds {
         self.has_any.store(true, Relaxed);
     }
 
+    /// Extends the hold of a key, if no write has ended it.
+    pub fn renew(&self, key: &[u8], token: &[u8], now_ms: u64) {
+        if let Some(hold) = self.keys.lock().holds.get_mut(key).filter(|hold| *hold.token == *token) {
+            hold.until_ms = now_ms + HOLD_MS;
+        }
+    }
+
     /// Watches a key, or starts its watch again.
     pub fn watch(&self, key: &[u8], token: &[u8], now_ms: u64) {
         let mut keys = self.keys.lock();
+        let copy = keys.watch(key, token).map_or(CopyState::None, |watch| watch.copy);
         let watches = keys.watches.entry(key.into()).or_default();
-        let has_copy = watches.iter().any(|watch| *watch.token == *token && watch.has_copy);
         watches.retain(|watch| *watch.token != *token);
-        watches.push(Watch { token: token.into(), held_until_ms: now_ms + HOLD_MS, is_written: false, has_copy });
+        watches.push(Watch {
+            token: token.into(),
+            held_until_ms: now_ms + HOLD_MS,
+            is_written: false,
+            copy,
+            reply: None,
+        });
         self.has_any.store(true, Relaxed);
     }
 
@@ -101,15 +131,23 @@ impl KeyHolds {
         self.keys.lock().watch(key, token).is_some_and(|watch| !watch.is_written || now_ms < watch.held_until_ms)
     }
 
-    pub fn note_copy(&self, key: &[u8], token: &[u8]) {
+    /// Records the reply of `CLUSTER PLACE`, which is 0 if it has placed nothing.
+    pub fn note_reply(&self, key: &[u8], token: &[u8], reply: i64) {
         if let Some(watch) = self.keys.lock().watch(key, token) {
-            watch.has_copy = true;
+            watch.reply = Some(reply);
+            if reply != 0 {
+                watch.copy = CopyState::Intact;
+            }
         }
     }
 
-    /// Whether the last write of a watched key was the copy with this token.
-    pub fn has_copy(&self, key: &[u8], token: &[u8]) -> bool {
-        self.keys.lock().watch(key, token).is_some_and(|watch| watch.has_copy)
+    /// The recorded reply, or -1 if there is none. `None` if the key has no such watch.
+    pub fn reply(&self, key: &[u8], token: &[u8]) -> Option<i64> {
+        self.keys.lock().watch(key, token).map(|watch| watch.reply.unwrap_or(-1))
+    }
+
+    pub fn copy_state(&self, key: &[u8], token: &[u8]) -> CopyState {
+        self.keys.lock().watch(key, token).map_or(CopyState::None, |watch| watch.copy)
     }
 
     /// Ends the hold or the watch of a key that has this token. Returns whether it was a hold, so that no write has passed.

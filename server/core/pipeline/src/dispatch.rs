@@ -15,6 +15,7 @@ use larder_engine::barrier::BarrierPass;
 use larder_engine::cluster::{CachedView, KeySlots, SlotAccess};
 use larder_engine::command_info::CommandInfo;
 use larder_engine::context::{Ctx, Done, Outcome, Wait};
+use larder_engine::key_holds::RENEWAL_MS;
 use larder_engine::replication::{DiskWait, HeldReply, StreamMark};
 use larder_engine::row::{CommandGroup, Flags, LockScope};
 use larder_engine::session::{Pending, ReplyMode, Session, SessionKind};
@@ -584,9 +585,14 @@ impl Call<'_> {
             until_ms: 0,
         };
         if !replication.may_send(&hold) {
-            // A timeout would restart the whole move of slots. Their old owner limits its own wait.
-            let timeout_ms_min = if session.kind == SessionKind::SlotImport { IMPORT_TIMEOUT_MS_MIN } else { 0 };
-            hold.until_ms = self.engine.clock.steady_ms() + replication.durability_timeout_ms().max(timeout_ms_min);
+            let mut timeout_ms = replication.durability_timeout_ms();
+            if session.kind == SessionKind::SlotImport {
+                // A timeout would restart the whole move of slots. Their old owner limits its own wait.
+                timeout_ms = timeout_ms.max(IMPORT_TIMEOUT_MS_MIN);
+            } else if run.is_some_and(|info| info.row.flags.contains(Flags::AWAITS_REPLICAS)) {
+                timeout_ms = timeout_ms.min(RENEWAL_MS);
+            }
+            hold.until_ms = self.engine.clock.steady_ms() + timeout_ms;
             session.durable.held.push_back(hold);
         }
     }

@@ -298,3 +298,40 @@ fn a_stalled_rename_does_not_overwrite_a_later_one() {
     client.expect_matches("ERR no such key");
     other.check("MGET a b", r#"[nil, "new"]"#);
 }
+
+/// Sends requests from one client each while the replica of the key `b` is paused. Each follows once the first has placed its copy.
+/// Returns their replies, once a wait for the replica has timed out.
+fn race_beside_paused_replica(faces: &mut Faces, requests: &[&str]) -> Vec<String> {
+    let [(destination, replica), (source, _)] = faces.two_shards();
+    let mut watcher = faces.cluster.client(destination);
+    let mut clients: Vec<TestClient> = requests.iter().map(|_| faces.plain(source)).collect();
+    watcher.check("CONFIG RESETSTAT", "OK");
+    faces.cluster.pause(replica);
+    for (client, request) in clients.iter_mut().zip(requests) {
+        client.send(request);
+        wait_until("the copy is placed", || watcher.text("INFO commandstats").contains("cmdstat_cluster|place"));
+    }
+    wait_until("the wait has timed out", || watcher.text("INFO commandstats").contains("cmdstat_cluster|confirm"));
+    faces.cluster.resume(replica);
+    clients.iter_mut().map(|client| render(&client.connection().receive().unwrap())).collect()
+}
+
+#[test]
+fn a_slow_replica_of_the_destination_changes_no_result() {
+    let _permit = side_by_side();
+    let flags = [("--cluster-replicas", "1"), ("--forward-timeout", "60000"), ("--cluster-node-timeout", "60000")];
+    let mut faces = Faces::start(4, &flags);
+    let mut client = faces.plain(0);
+
+    client.check("MSET a same {a}2 same", "OK");
+    assert_eq!(race_beside_paused_replica(&mut faces, &["RENAMENX a b", "RENAMENX {a}2 b"]), ["1", "0"]);
+    client.check("MGET a {a}2 b", r#"[nil, "same", "same"]"#);
+
+    client.check("FLUSHALL", "OK");
+    client.check("RPUSH a first", "1");
+    let replies = race_beside_paused_replica(&mut faces, &["RENAME a b", "RENAME b {b}done", "RPUSH a second"]);
+    assert_eq!(replies, ["OK", "OK", "1"]);
+    client.check("LRANGE a 0 -1", r#"["second"]"#);
+    client.check("LRANGE {b}done 0 -1", r#"["first"]"#);
+    client.check("EXISTS b", "0");
+}

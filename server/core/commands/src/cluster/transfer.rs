@@ -7,6 +7,7 @@ use crate::restoring::restore_key;
 use crate::*;
 use larder_base::number::Digits;
 use larder_engine::dump::dump_payload;
+use larder_engine::key_holds::CopyState;
 use larder_operations::key_events::EmitEvents;
 use larder_operations::recording::Replicate;
 use larder_persist::rdb::RdbVersion;
@@ -143,27 +144,30 @@ fn place(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     if !holds.accepts_copy(key.bytes, token, now_ms) {
         return Err(OUTDATED);
     }
-    let is_own = holds.has_copy(key.bytes, token);
-    if holds.delays_write(key.bytes, b"", now_ms) {
-        return Err(HELD);
-    }
+    let copy = holds.copy_state(key.bytes, token);
     let exists = cx.store.peek(key).is_some();
     let is_expected = match expected {
         b"ANY" => true,
         b"NONE" => !exists,
+        _ if copy == CopyState::Written => false,
         // An earlier copy that a failover may have lost.
         [b'?', digest @ ..] => !exists || has_digest(cx, key, digest),
         digest => exists && has_digest(cx, key, digest),
     };
     if !is_expected {
+        holds.note_reply(key.bytes, token, 0);
         cx.reply.int(0);
         return REPLIED;
+    }
+    if holds.delays_write(key.bytes, b"", now_ms) {
+        return Err(HELD);
     }
     let restore = OwnedWords::of([b"RESTORE", key.bytes, expiry, payload, b"REPLACE", b"ABSTTL"].into_iter());
     let placed = HashedKeys { range: KeyRange::default(), places: &[] };
     let engine = cx.engine;
     restore_key(cx, &mut Args::new(restore.words(), 1, placed, &engine.store), event)?;
-    holds.note_copy(key.bytes, token);
+    let reply = 1 + i64::from(exists && copy != CopyState::Intact);
+    holds.note_reply(key.bytes, token, reply);
     if cx.store.entry(key).is_some() {
         cache::add_tags(cx, key, &tags);
         if flags != 0 {
@@ -175,7 +179,38 @@ fn place(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
             cx.replicate(&[b"CACHE.WRITTEN", key.bytes, Digits::new().format(written_ms).as_bytes()]);
         }
     }
-    cx.reply.int(1 + i64::from(exists && !is_own));
+    cx.reply.int(reply);
+    REPLIED
+}
+
+pub const CONFIRM: Command = Command {
+    name: "CONFIRM",
+    run: confirm,
+    summary: "Repeats the reply of CLUSTER PLACE once the replicas have its copy. Used internally by cluster nodes.",
+    flags: Flags::AWAITS_REPLICAS,
+    ..WATCH
+};
+
+fn confirm(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    require_forwarder(cx)?;
+    match cx.engine.key_holds.reply(args.key()?.bytes, args.word()?) {
+        Some(reply) => cx.reply.int(reply),
+        None => cx.reply.null(),
+    }
+    REPLIED
+}
+
+pub const RENEW: Command = Command {
+    name: "RENEW",
+    run: renew,
+    summary: "Extends a CLUSTER HOLD that no write has ended. Used internally by cluster nodes.",
+    ..UNHOLD
+};
+
+fn renew(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    require_forwarder(cx)?;
+    cx.engine.key_holds.renew(args.word()?, args.word()?, cx.engine.clock.steady_ms());
+    cx.reply.ok();
     REPLIED
 }
 
@@ -194,7 +229,7 @@ fn remove(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let (key, token, expected) = (args.key()?, args.word()?, args.word()?);
     let exists = cx.store.peek(key).is_some();
     let is_copy = args.take("COPY");
-    let is_own_copy = cx.engine.key_holds.has_copy(key.bytes, token);
+    let is_own_copy = cx.engine.key_holds.copy_state(key.bytes, token) == CopyState::Intact;
     let was_held = cx.engine.key_holds.release(key.bytes, token);
     if exists {
         // The digest alone proves nothing: another command may have written an equal value.

@@ -438,13 +438,13 @@ impl ForwardedRequest {
                 run.requests.iter().map(|_| PartState::Due(Vec::new())).collect()
             }
             NextStep::StartOver(reason) => {
-                undo = run.steps.undo();
+                undo = run.steps.undo(false);
                 // The topology may have changed, so this waits for the next retry. Without a request, one part remains due.
                 run.requests = run.steps.begin(view).unwrap_or_default();
                 (0..run.requests.len().max(1)).map(|_| PartState::Due(reason.clone())).collect()
             }
             NextStep::Finish(reply) => {
-                undo = run.steps.undo();
+                undo = run.steps.undo(true);
                 run.is_finished = true;
                 vec![PartState::Done(reply)]
             }

@@ -31,8 +31,8 @@ pub trait Steps: Send {
         false
     }
 
-    /// The requests that release what the steps so far hold on other nodes. They are returned once.
-    fn undo(&mut self) -> Vec<StepRequest> {
+    /// The requests that release what the steps so far hold on other nodes, when the command ends or starts over.
+    fn undo(&mut self, _is_finished: bool) -> Vec<StepRequest> {
         Vec::new()
     }
 

@@ -10,6 +10,9 @@
 //! The source is deleted last, so whichever node fails, one of the keys has the value. A write ends a hold that has lapsed, and
 //! a failover or a slot move loses it. The command then starts over, and replaces only its own earlier copy, unchanged.
 //!
+//! While replicas are slow, `CLUSTER RENEW` extends the hold, and `CLUSTER CONFIRM` waits for them again. Others can already see the
+//! copy, so a write to the source in that time would double the value.
+//!
 //! The watch protects the writes of others. A copy that comes after the hold may have lapsed overwrites none of them, and the
 //! command starts over. A copy is removed again only if it was the last write.
 //!
@@ -35,6 +38,9 @@ const SOURCE_TAKEN: &[u8] =
 /// The replies of `CLUSTER PLACE` beside 0: the destination was missing or had this command's copy, or had another value.
 const CREATED: &[u8] = b":1\r\n";
 const OVERWRITTEN: &[u8] = b":2\r\n";
+
+/// The reply of `CLUSTER CONFIRM` if `CLUSTER PLACE` had failed. It is null if the node knows nothing of it.
+const NOT_PLACED: &[u8] = b":-1\r\n";
 
 /// The replies of `CLUSTER REMOVE`. Only expiry, eviction, a flush or an invalidation takes a key that is held.
 const CHANGED: &[u8] = b":0\r\n";
@@ -68,6 +74,8 @@ enum TransferStep {
     Watch,
     Read,
     Place,
+    Renew,
+    Confirm,
     Remove,
     /// The copy is removed. The command counts as done before the deletion of its source, or as too late.
     TakeBack {
@@ -160,13 +168,37 @@ impl Transfer {
             b":0\r\n" if matches!(self.placed, PlacedCopy::None) => NextStep::Finish(reply.to_vec()),
             b":0\r\n" => NextStep::Finish(BOTH_WRITTEN.to_vec()),
             _ if reply.starts_with(b"-NOTDURABLE ") => {
-                // The reply does not tell.
-                self.has_overwritten |= self.replaces || !matches!(self.placed, PlacedCopy::None);
-                self.placed = PlacedCopy::Unconfirmed(self.digest.clone());
+                self.step = TransferStep::Confirm;
                 NextStep::StartOver(reply.to_vec())
             }
             _ => fail(reply),
         }
+    }
+
+    fn is_confirming(&self) -> bool {
+        matches!(self.step, TransferStep::Renew | TransferStep::Confirm)
+    }
+
+    fn renew(&mut self) -> Vec<StepRequest> {
+        self.step = TransferStep::Renew;
+        vec![StepRequest::for_key(&self.source, &[b"CLUSTER", b"RENEW", &self.source, self.token.as_bytes()])]
+    }
+
+    fn confirm(&mut self) -> Vec<StepRequest> {
+        self.step = TransferStep::Confirm;
+        let words = [&b"CLUSTER"[..], b"CONFIRM", &self.destination, self.token.as_bytes()];
+        vec![StepRequest::for_key(&self.destination, &words)]
+    }
+
+    fn after_confirm(&mut self, reply: &[u8]) -> NextStep {
+        if is_null(reply) {
+            // The destination has another primary, which may have the copy.
+            self.has_overwritten |= self.replaces || !matches!(self.placed, PlacedCopy::None);
+            self.placed = PlacedCopy::Unconfirmed(self.digest.clone());
+        } else if reply != NOT_PLACED {
+            return self.after_place(reply);
+        }
+        NextStep::Send(self.watch())
     }
 
     fn remove(&mut self) -> NextStep {
@@ -228,7 +260,13 @@ fn fail(reply: &[u8]) -> NextStep {
 
 impl Steps for Transfer {
     fn begin(&mut self, _: &ClusterView) -> Result<Vec<StepRequest>, ErrorReply> {
-        Ok(self.watch())
+        Ok(if !self.is_confirming() {
+            self.watch()
+        } else if self.has_hold {
+            self.renew()
+        } else {
+            self.confirm()
+        })
     }
 
     fn advance(&mut self, replies: &[Option<&[u8]>], _: &[u8], _: &ClusterView, _: u64) -> NextStep {
@@ -237,23 +275,29 @@ impl Steps for Transfer {
             TransferStep::Watch => self.after_watch(reply),
             TransferStep::Read => self.after_read(reply),
             TransferStep::Place => self.after_place(reply),
+            // Whether the hold has lasted shows when the source is deleted.
+            TransferStep::Renew => NextStep::Send(self.confirm()),
+            TransferStep::Confirm => self.after_confirm(reply),
             TransferStep::Remove => self.after_remove(reply),
             TransferStep::TakeBack { is_done } => self.after_taking_back(reply, is_done),
         }
     }
 
     fn is_repeatable(&self) -> bool {
-        matches!(self.step, TransferStep::Watch | TransferStep::Read)
+        matches!(self.step, TransferStep::Watch | TransferStep::Read) || self.is_confirming()
     }
 
-    fn undo(&mut self) -> Vec<StepRequest> {
-        let mut requests = Vec::new();
-        for (key, is_set) in [(&self.source, &mut self.has_hold), (&self.destination, &mut self.has_watch)] {
-            if std::mem::take(is_set) {
-                requests.push(StepRequest::for_key(key, &[b"CLUSTER", b"UNHOLD", key, self.token.as_bytes()]));
-            }
+    fn undo(&mut self, is_finished: bool) -> Vec<StepRequest> {
+        let mut keys = Vec::new();
+        if self.has_hold && (is_finished || !self.is_confirming()) {
+            self.has_hold = false;
+            keys.push(&self.source);
         }
-        requests
+        if self.has_watch && is_finished {
+            keys.push(&self.destination);
+        }
+        let release = |key: &[u8]| StepRequest::for_key(key, &[b"CLUSTER", b"UNHOLD", key, self.token.as_bytes()]);
+        keys.into_iter().map(|key| release(key)).collect()
     }
 
     fn slots(&self) -> Vec<u16> {
