@@ -146,9 +146,10 @@ impl Transfer {
         self.digest = digest.to_vec();
         let expected = match &self.placed {
             PlacedCopy::Confirmed(placed) => placed.clone(),
-            PlacedCopy::Unconfirmed(placed) => [b"?", &placed[..]].concat(),
+            PlacedCopy::Unconfirmed(placed) if self.replaces => [b"?", &placed[..]].concat(),
             PlacedCopy::None if self.replaces => b"ANY".to_vec(),
-            PlacedCopy::None => b"NONE".to_vec(),
+            // An equal value may be the copy of another command, which has won.
+            PlacedCopy::Unconfirmed(_) | PlacedCopy::None => b"NONE".to_vec(),
         };
         let event: &[u8] = if self.kind == TransferKind::Copy { b"COPY" } else { b"RENAME" };
         let mut words = vec![&b"CLUSTER"[..], b"PLACE", &self.destination, event, self.token.as_bytes(), &expected];
@@ -163,7 +164,7 @@ impl Transfer {
             CREATED | OVERWRITTEN => {
                 self.has_overwritten |= reply == OVERWRITTEN;
                 self.placed = PlacedCopy::Confirmed(self.digest.clone());
-                self.remove()
+                NextStep::Send(self.remove())
             }
             b":0\r\n" if matches!(self.placed, PlacedCopy::None) => NextStep::Finish(reply.to_vec()),
             b":0\r\n" => NextStep::Finish(BOTH_WRITTEN.to_vec()),
@@ -173,10 +174,6 @@ impl Transfer {
             }
             _ => fail(reply),
         }
-    }
-
-    fn is_confirming(&self) -> bool {
-        matches!(self.step, TransferStep::Renew | TransferStep::Confirm)
     }
 
     fn renew(&mut self) -> Vec<StepRequest> {
@@ -201,10 +198,10 @@ impl Transfer {
         NextStep::Send(self.watch())
     }
 
-    fn remove(&mut self) -> NextStep {
+    fn remove(&mut self) -> Vec<StepRequest> {
         self.step = TransferStep::Remove;
         let words = [&b"CLUSTER"[..], b"REMOVE", &self.source, self.token.as_bytes(), &self.digest];
-        NextStep::Send(vec![StepRequest::for_key(&self.source, &words)])
+        vec![StepRequest::for_key(&self.source, &words)]
     }
 
     fn after_remove(&mut self, reply: &[u8]) -> NextStep {
@@ -260,12 +257,13 @@ fn fail(reply: &[u8]) -> NextStep {
 
 impl Steps for Transfer {
     fn begin(&mut self, _: &ClusterView) -> Result<Vec<StepRequest>, ErrorReply> {
-        Ok(if !self.is_confirming() {
-            self.watch()
-        } else if self.has_hold {
-            self.renew()
-        } else {
-            self.confirm()
+        Ok(match self.step {
+            TransferStep::Renew | TransferStep::Confirm if self.has_hold => self.renew(),
+            TransferStep::Renew | TransferStep::Confirm => self.confirm(),
+            TransferStep::Remove => self.remove(),
+            TransferStep::Watch | TransferStep::Read | TransferStep::Place | TransferStep::TakeBack { .. } => {
+                self.watch()
+            }
         })
     }
 
@@ -284,20 +282,22 @@ impl Steps for Transfer {
     }
 
     fn is_repeatable(&self) -> bool {
-        matches!(self.step, TransferStep::Watch | TransferStep::Read) || self.is_confirming()
+        matches!(self.step, TransferStep::Watch | TransferStep::Read | TransferStep::Renew | TransferStep::Confirm)
     }
 
     fn undo(&mut self, is_finished: bool) -> Vec<StepRequest> {
         let mut keys = Vec::new();
-        if self.has_hold && (is_finished || !self.is_confirming()) {
+        // Others may see the copy in these steps, which go on where they were.
+        let needs_hold = matches!(self.step, TransferStep::Renew | TransferStep::Confirm | TransferStep::Remove);
+        if self.has_hold && (is_finished || !needs_hold) {
             self.has_hold = false;
             keys.push(&self.source);
         }
         if self.has_watch && is_finished {
             keys.push(&self.destination);
         }
-        let release = |key: &[u8]| StepRequest::for_key(key, &[b"CLUSTER", b"UNHOLD", key, self.token.as_bytes()]);
-        keys.into_iter().map(|key| release(key)).collect()
+        let token = self.token.as_bytes();
+        keys.into_iter().map(|key| StepRequest::for_key(key, &[b"CLUSTER", b"UNHOLD", key, token])).collect()
     }
 
     fn slots(&self) -> Vec<u16> {
@@ -310,5 +310,39 @@ impl Steps for Transfer {
 
     fn byte_len(&self) -> usize {
         self.source.len() + self.destination.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The words of the first request, with spaces between them.
+    fn request(next: NextStep) -> String {
+        let NextStep::Send(requests) = next else { panic!("nothing is sent") };
+        let text = String::from_utf8_lossy(&requests[0].request).into_owned();
+        text.lines().filter(|line| !line.starts_with(['*', '$'])).collect::<Vec<_>>().join(" ")
+    }
+
+    const VALUE: &[u8] = b"*2\r\n$6\r\ndigest\r\n$5\r\nvalue\r\n";
+
+    #[test]
+    fn after_a_failover_renamenx_does_not_take_an_equal_value_for_its_copy() {
+        let mut transfer = Transfer::new(TransferKind::RenameIfNew, b"a", b"b", "token".to_owned());
+        transfer.after_read(VALUE);
+        transfer.after_place(b"-NOTDURABLE A replica in sync has not confirmed it\r\n");
+        assert_eq!(request(transfer.after_confirm(b"$-1\r\n")), "CLUSTER WATCH b token");
+        assert_eq!(request(transfer.after_read(VALUE)), "CLUSTER PLACE b RENAME token NONE value");
+        assert!(matches!(transfer.after_place(b":0\r\n"), NextStep::Finish(reply) if reply == BOTH_WRITTEN));
+    }
+
+    #[test]
+    fn a_refused_deletion_keeps_the_hold_and_a_refused_copy_ends_it() {
+        let mut transfer = Transfer::new(TransferKind::Rename, b"a", b"b", "token".to_owned());
+        transfer.after_read(VALUE);
+        assert_eq!(request(NextStep::Send(transfer.undo(false))), "CLUSTER UNHOLD a token");
+        transfer.after_read(VALUE);
+        assert_eq!(request(transfer.after_place(CREATED)), "CLUSTER REMOVE a token digest");
+        assert!(transfer.undo(false).is_empty());
     }
 }
