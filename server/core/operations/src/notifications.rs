@@ -63,6 +63,7 @@ pub(super) fn is_asked_to_leave(engine: &Engine, client: &Client) -> bool {
     wants_notifications(client) && (client.is_forwarded.load(Relaxed) || is_plain())
 }
 
+/// Subscribers get none: libraries pass every push on such a connection to the application, go-redis as an error.
 fn wants_notifications(client: &Client) -> bool {
-    client.maintenance.load(Relaxed) && client.protocol.load(Relaxed) == 3
+    client.maintenance.load(Relaxed) && client.protocol.load(Relaxed) == 3 && !client.subscribed.is_any()
 }

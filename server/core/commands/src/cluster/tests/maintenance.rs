@@ -55,6 +55,17 @@ fn clients_are_notified_at_the_start_and_end_of_a_migration() {
 }
 
 #[test]
+fn a_subscriber_gets_only_its_messages() {
+    let mut client = listening();
+    client.run("SUBSCRIBE news");
+    begin_move(&client, 1, 1);
+    assert_eq!(inbox(&client), "");
+    client.run("UNSUBSCRIBE");
+    client.end_move(1);
+    assert!(messages(&client, 2000).contains("SMIGRATED"));
+}
+
+#[test]
 fn migrations_are_announced_once_in_two_seconds() {
     let client = listening();
     let (mut migrating, mut migrated, mut last) = (0, 0, 0);
