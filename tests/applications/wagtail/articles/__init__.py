@@ -1,0 +1,1 @@
+"""The Django app with the site's page type."""
