@@ -17,7 +17,7 @@ from application import (
 )
 from children import Children
 from databases import PostgreSQL
-from larder_cluster import free_ports
+from larder_cluster import Node, free_ports
 from web import HOST, Session, Web
 
 VERSION = "11.16.1"
@@ -115,3 +115,6 @@ class Directus(Application):
 
     def save(self, editor: Session, page: int, text: str) -> None:
         self.web.send_json("PATCH", self.path(page), {"body": text}, editor).expect(200)
+
+    def flush(self, editor: Session, cache: Node) -> None:
+        self.web.send_json("POST", "/utils/cache/clear", {}, editor).expect(200)

@@ -7,6 +7,7 @@ import json
 import shutil
 import signal
 import sys
+import zlib
 from pathlib import Path
 from typing import ClassVar
 
@@ -58,8 +59,9 @@ class Wagtail(Application):
         self.folder.mkdir()
         install.run(self._programs / "wagtail", "start", "project", self.folder)
         shutil.copytree(install.HERE / "wagtail", self.folder, dirs_exist_ok=True)
-        # Wagtail's own migrations take most of a minute, so their result is kept.
-        tables = install.once("wagtail-tables", PACKAGES, self._migrate_and_dump) / "dump.sql"
+        # The migrations take most of a minute, so their result is kept.
+        model = zlib.crc32((self.folder / "articles/models.py").read_bytes())
+        tables = install.once("wagtail-tables", [*PACKAGES, f"model-{model}"], self._migrate_and_dump) / "dump.sql"
         install.run("psql", "--no-psqlrc", "--set=ON_ERROR_STOP=1", "--file", tables, self._database_url())
         content = {
             "pages": {page: page_text(page, 0) for page in PAGES},
@@ -70,7 +72,9 @@ class Wagtail(Application):
         self._page_ids = json.loads(install.run(*command, folder=self.folder))
 
     def _migrate_and_dump(self, folder: Path) -> None:
-        install.run(*self._environment(), self._programs / "python", "manage.py", "migrate", folder=self.folder)
+        manage = [*self._environment(), self._programs / "python", "manage.py"]
+        install.run(*manage, "makemigrations", "articles", folder=self.folder)
+        install.run(*manage, "migrate", folder=self.folder)
         install.run("pg_dump", "--clean", "--if-exists", "--file", folder / "dump.sql", self._database_url())
 
     def _database_url(self) -> str:

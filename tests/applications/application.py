@@ -7,6 +7,7 @@ from typing import ClassVar
 
 from children import Children
 from databases import Database
+from larder_cluster import Node
 from web import RequestError, Response, Session, Web
 
 PAGES = range(1, 31)
@@ -34,10 +35,7 @@ def version_shown(page: int, response: Response) -> int:
 
 
 class Application(ABC):
-    """An installed application. Its requests raise `RequestError` if they fail.
-
-    It keeps its cached content in the cache's database 0, which the workload flushes.
-    """
+    """An installed application. Its requests raise `RequestError` if they fail."""
 
     database: ClassVar[type[Database]]
     # Whether its cached content has a TTL, which is then `TTL_SECONDS`.
@@ -72,3 +70,7 @@ class Application(ABC):
     @abstractmethod
     def save(self, editor: Session, page: int, text: str) -> None:
         """Publishes a page's new text through the application, which purges its cache as it sees fit."""
+
+    def flush(self, editor: Session, cache: Node) -> None:
+        """Removes all cached content, as the application's own command for that does."""
+        cache.call("FLUSHDB")

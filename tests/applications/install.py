@@ -37,7 +37,7 @@ def once(name: str, versions: list[str], fill: Callable[[Path], None]) -> Path:
     stamp = folder / "versions.txt"
     wanted = " ".join(versions)
     if not stamp.exists() or stamp.read_text() != wanted:
-        print(f"installing {wanted}", file=sys.stderr)
+        print(f"installing {name}", file=sys.stderr)
         shutil.rmtree(folder, ignore_errors=True)
         folder.mkdir(parents=True)
         fill(folder)

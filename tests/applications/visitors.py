@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 from application import EDITOR, Application, page_text, version_shown
+from larder_cluster import Node
 from web import RequestError
 
 
@@ -54,6 +55,10 @@ class Visitors:
         with self._counting_errors():
             self._application.save(self._sessions[EDITOR], page, page_text(page, version))
             self._versions[page] = version
+
+    def flush(self, cache: Node) -> None:
+        with self._counting_errors():
+            self._application.flush(self._sessions[EDITOR], cache)
 
     def log_in(self, user: str) -> None:
         with self._counting_errors():

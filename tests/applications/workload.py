@@ -2,7 +2,7 @@
 
 calm      pages by Zipf's law, 404s, logins and session checks, with edits between batches
 expiry    a herd visits one slow page after all cached content has expired,
-flush     after FLUSHDB,
+flush     after the cache was emptied,
 edit      and after that page was saved
 race      a load reads the page's row, a save overtakes it, and further visitors come before and after it ends
 """
@@ -67,11 +67,13 @@ class Workload:
                 self._calm()
             # In this order, an edit meets content that was cached just before, and that does not expire in its herd.
             for name in herds:
-                self._enter(name, "one visitor").queries_alone = self._herd(name, 1)
+                tally = self._enter(name, "one visitor")
+                tally.queries_alone = self._herd(name, 1)
             for _ in range(ROUNDS):
                 for name in herds:
                     size = self._random.randint(HERD_VISITORS_MIN, VISITORS_MAX)
-                    self._enter(name, f"{size} visitors").queries.append(self._herd(name, size))
+                    tally = self._enter(name, f"{size} visitors")
+                    tally.queries.append(self._herd(name, size))
             if herds:
                 self._visitors.check_sessions()
             if "race" in phases:
@@ -89,7 +91,7 @@ class Workload:
     def _warm_up(self) -> None:
         """Lets every process load its code, and leaves the same content in every target."""
         self._enter("warm-up", "all pages")
-        self._cache.call("FLUSHDB")
+        self._visitors.flush(self._cache)
         for _ in self._application.web.ports:
             self._visitors.edit(self._slow_page)
         for page in PAGES:
@@ -129,7 +131,7 @@ class Workload:
         if cause == "expiry":
             time.sleep(TTL_SECONDS + 0.1)
         elif cause == "flush":
-            self._cache.call("FLUSHDB")
+            self._visitors.flush(self._cache)
         else:
             self._visitors.edit(self._slow_page)
         queries = self._proxy.queries
@@ -138,7 +140,7 @@ class Workload:
         return self._proxy.queries - queries
 
     def _race(self) -> None:
-        self._cache.call("FLUSHDB")
+        self._visitors.flush(self._cache)
         release = threading.Event()
         overtaken = Delay(self._slow_text, release)
         later = Delay(self._slow_text)

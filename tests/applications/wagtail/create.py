@@ -1,4 +1,4 @@
-"""Creates the site's tables, and the pages and users that the argument lists in JSON. Prints the pages' ids."""
+"""Creates the pages and users that the argument lists in JSON. Prints the pages' ids."""
 
 import json
 import sys
@@ -6,11 +6,8 @@ import sys
 import django
 from django.apps import apps
 from django.contrib.auth import get_user_model
-from django.core.management import call_command
 
 django.setup()
-call_command("makemigrations", "articles", verbosity=0)
-call_command("migrate", verbosity=0)
 
 content = json.loads(sys.argv[1])
 for name in content["users"]:

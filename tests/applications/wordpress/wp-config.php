@@ -10,6 +10,10 @@ define('WP_SITEURL', WP_HOME);
 define('WP_DEFAULT_THEME', 'twentytwentyone');
 define('WP_REDIS_PORT', (int) getenv('CACHE_PORT'));
 $table_prefix = 'wp_';
+foreach (['AUTH', 'SECURE_AUTH', 'LOGGED_IN', 'NONCE'] as $scheme) {
+    define("{$scheme}_KEY", "$scheme key only for this test");
+    define("{$scheme}_SALT", "$scheme salt only for this test");
+}
 
 // The site sends no requests and no mail.
 define('DISABLE_WP_CRON', true);
