@@ -67,6 +67,8 @@ class Reply(NamedTuple):
     status: bytes
     data: bytes | None = None
     token: int = 0
+    # For how many more milliseconds the value may be served, or -1 without a limit.
+    served_ms: int = -1
 
 
 @dataclass(eq=False)
@@ -172,6 +174,7 @@ class Core:
         self.loaded: set[bytes] = set()
         self.doubtful: set[bytes] = set()
         self.may_renew = True
+        self.may_fill = True
         # The error with which the server last refused CACHE.GET.
         self.refusal: type[ResponseError] | None = None
         self.logged_at: dict[type, float] = {}
@@ -227,14 +230,21 @@ class Core:
                 self.logged_at[type(error)] = monotonic()
                 log.warning("%s: %s", type(error).__name__, error)
 
-    def _usable(self, cache: Settings[Any], data: bytes | None) -> Any:
+    def usable(self, cache: Settings[Any], data: bytes | None) -> Any:
         try:
             return None if data is None else cache._decode(data)
         except Exception as error:  # noqa: BLE001 - a serializer may raise anything
             self.report(error, cache)
             return UNUSABLE
 
-    async def get(self, caller: Runtime, request: Request) -> Any:
+    async def get(
+        self, caller: Runtime, request: Request, is_patient: Callable[[Reply], Work[bool]] | None = None
+    ) -> Any:
+        """Returns the cached or loaded value.
+
+        A caller that loads after this call passes `is_patient`, which sees each reply and says whether to wait.
+        Where the loader would run, that caller gets the `Reply`, and must pass any lease in it to `hold`.
+        """
         cache, key, *_ = request
         began = tick()
         since = monotonic()
@@ -249,9 +259,10 @@ class Core:
                 if self.server.outage(key) or self.is_pending(key, request.tags):
                     reply = Reply(b"down")
                 else:
-                    reply = await caller.shield(self._ask(cache, key, mode), lambda got: self._abandon(key, got.token))
+                    reply = await caller.shield(self.ask(cache, key, mode), lambda got: self._abandon(key, got.token))
+                wants_to_wait = is_patient is None or await is_patient(reply)
                 if reply.status in (b"hit", b"stale", b"negative"):
-                    if (value := self._usable(cache, reply.data)) is not UNUSABLE:
+                    if (value := self.usable(cache, reply.data)) is not UNUSABLE:
                         if own:
                             own.data = reply.data
                             own.valid_at = asked
@@ -268,6 +279,7 @@ class Core:
                         other = self._newest(cache, key)
                     may_wait = (
                         reply.status in (b"wait", b"plain", b"down")
+                        and wants_to_wait
                         and request.ttl > 0
                         and waited < cache.wait_max
                         and failures < cache._failures_max
@@ -278,11 +290,11 @@ class Core:
                         self.flights.setdefault(key, []).append(own)
                 if own:
                     if not may_wait or reply.status != b"wait":
-                        return await self._load(caller, request, reply, own)
+                        return reply if is_patient else await self._load(caller, request, reply, own)
                     await caller.sleep(min(max(waited / 10, 0.002), 0.05))
                 elif other:
                     data = await self._follow(caller, other, reply, began, since + cache.wait_max)
-                    if data is not None and (value := self._usable(cache, data)) is not UNUSABLE:
+                    if data is not None and (value := self.usable(cache, data)) is not UNUSABLE:
                         return value
                     failures += other.has_failed
                     other = None
@@ -312,7 +324,7 @@ class Core:
         others = (each for each in self.flights.get(key, ()) if each is not own)
         return any(each in loading.get() or (caller.blocks and each.thread == threading.get_ident()) for each in others)
 
-    async def _ask(self, cache: Settings[Any], key: bytes, mode: str) -> Reply:
+    async def ask(self, cache: Settings[Any], key: bytes, mode: str) -> Reply:
         server = self.server
         lease_ms = LEASE_MS if self.may_renew else math.ceil(cache.load_max * 1000)
         with suppress(Unavailable):
@@ -334,8 +346,17 @@ class Core:
             server.plain_until = 0
             if reply[b"status"] == b"miss":
                 await server.check_role()
-            return Reply(reply[b"status"], reply[b"value"], reply[b"token"])
+            return Reply(reply[b"status"], reply[b"value"], reply[b"token"], reply.get(b"stale-ttl", -1))
         return Reply(b"down")
+
+    def hold(self, flight: Flight, token: int) -> None:
+        """Renews a lease in the background, until it leaves `leases` or `load_max` is over."""
+        self.leases[flight.request.key, token] = (flight, monotonic())
+        self._repeat(self._renew_all, self.leases)
+
+    async def is_held(self, key: bytes, token: int) -> bool:
+        """Whether a lease is still valid, which proves that nobody has changed or invalidated its key."""
+        return await self.renew(key, token, LEASE_MS)
 
     async def _load(self, caller: Runtime, request: Request, reply: Reply, flight: Flight) -> Any:
         cache = request.cache
@@ -343,8 +364,7 @@ class Core:
         context = loading.set((*loading.get(), flight))
         try:
             if reply.token:
-                self.leases[lease] = (flight, monotonic())
-                self._repeat(self._renew_all, self.leases)
+                self.hold(flight, reply.token)
             flight.valid_at = tick()
             data = cache._encode(await caller.resolve(request.loader()))
             value = cache._decode(data)
@@ -355,7 +375,7 @@ class Core:
                 if stale is not None and stale == reply.data:
                     await caller.shield(self._release("DEL", request.key))
                 raise
-            if stale is None or (value := self._usable(cache, stale)) is UNUSABLE:
+            if stale is None or (value := self.usable(cache, stale)) is UNUSABLE:
                 raise
             self.report(error, cache)
             return value
@@ -366,18 +386,18 @@ class Core:
             self.leases.pop(lease, None)
             loading.reset(context)
         if reply.token or reply.status == b"plain":
-            winner = await caller.shield(self._store(request, reply, flight, data))
-            if winner not in (None, reply.data) and (written := self._usable(cache, winner)) is not UNUSABLE:
+            winner = await caller.shield(self.store(request, reply, flight, data))
+            if winner not in (None, reply.data) and (written := self.usable(cache, winner)) is not UNUSABLE:
                 return written
         flight.data = data
         return value
 
-    async def _store(self, request: Request, reply: Reply, flight: Flight, data: bytes) -> Any:
+    async def store(self, request: Request, reply: Reply, flight: Flight, data: bytes) -> Any:
         """Stores a loaded value. If a write came first and `returns_winner` is set, returns the written value."""
         cache, key, *_ = request
         ttl = min(request.ttl, cache.negative_ttl) if data == ABSENT else request.ttl
         if ttl == 0:
-            if reply.token and await self._renew(key, reply.token, 0) and reply.data is not None:
+            if reply.token and await self.renew(key, reply.token, 0) and reply.data is not None:
                 await self._release("DEL", key)  # The stale value is now known to be outdated.
             return None
         ttl *= 1 - request.jitter * random.random()
@@ -404,6 +424,8 @@ class Core:
             if str(error).startswith("NOLEASE"):
                 flight.has_lost_lease = True
                 return await self._release("CACHE.FAIL", key, reply.token, "GET") if cache._returns_winner else None
+            if reply.token and is_refused(error):
+                self.may_fill = False
             self.report(error, cache)
         if reply.token:
             asked = tick()
@@ -434,9 +456,9 @@ class Core:
 
     def _abandon(self, key: bytes, token: int) -> None:
         if token:
-            self.runtime.spawn(self._renew(key, token, 0))
+            self.runtime.spawn(self.renew(key, token, 0))
 
-    async def _renew(self, key: bytes, token: int, ms: int) -> bool:
+    async def renew(self, key: bytes, token: int, ms: int) -> bool:
         try:
             is_held = bool(await self.server.call("CACHE.RENEW", key, token, ms))
             if not is_held and (lost := self.leases.pop((key, token), None)):
@@ -458,7 +480,7 @@ class Core:
                 self._abandon(*lease)
                 self.report(TimeoutError("a loader has exceeded load_max, so nothing is stored"), flight.request.cache)
             elif monotonic() - since > RENEW_INTERVAL / 2:
-                self.runtime.spawn(self._renew(*lease, LEASE_MS))
+                self.runtime.spawn(self.renew(*lease, LEASE_MS))
 
     def _repeat(self, job: Callable[[], Work[None]], items: dict[Any, Any]) -> None:
         """Runs a job in the background for as long as it has items."""

@@ -1,15 +1,16 @@
-"""Django's Redis backend, with `get_or_set` under a lease.
+"""Django's Redis backend, with `get_or_set`, pages and template fragments under leases.
 
-The other methods send the stock backend's commands over its connections. A deletion is repeated only for keys that
-`get_or_set` loads: repeating the release of a lock could take it from its next holder.
+The other calls send the stock backend's commands over its connections. A deletion is repeated only for keys that
+`get_or_set` loads or `miss_on_error` covers: repeating the release of a lock could take it from its next holder.
 """
 
 import asyncio
 import functools
 import math
 import os
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from time import monotonic
 from typing import Any
 
@@ -18,9 +19,12 @@ from django.core.cache.backends.base import DEFAULT_TIMEOUT
 from django.core.cache.backends.redis import RedisCache, RedisCacheClient
 from django.core.exceptions import BadRequest, ImproperlyConfigured, ObjectDoesNotExist, PermissionDenied
 from django.http import Http404
-from redis.exceptions import AuthenticationError, ClusterCrossSlotError, ResponseError
+from redis.exceptions import AuthenticationError, ClusterCrossSlotError, NoPermissionError, ResponseError
 
 from ._core import PENDING_MAX, Core, Request, Settings, is_refused
+from ._django_keys import PAGE_PREFIXES
+from ._django_options import MissOnError
+from ._django_pages import Pages
 from ._runtime import THREADS, T, Tasks, Work, run
 from ._server import CONNECTIONS_MAX, FAULTS, Unavailable, fields
 
@@ -28,8 +32,6 @@ __all__ = ["LarderCache"]
 
 LOADED_KEYS_MAX = 50_000
 SOCKET_TIMEOUT = 5
-# The keys of `cache_page` and `{% cache %}`. For any other key, a false miss could open a lock or lift a limit.
-PAGE_PREFIXES = ("views.decorators.cache.", "template.cache.")
 executor = functools.cache(lambda pid: ThreadPoolExecutor(CONNECTIONS_MAX, "larder-cache"))
 
 
@@ -109,6 +111,7 @@ class LarderCache(RedisCache):
         super().__init__(server, params)
         timeouts = {"socket_timeout": SOCKET_TIMEOUT, "socket_connect_timeout": SOCKET_TIMEOUT}
         self._options = timeouts | params.get("OPTIONS", {})
+        self._miss_on_error = MissOnError(self._options.pop("miss_on_error", False))
         stock: Any = self._cache
         client = stock.get_client(write=True)
         settings = params.get("LARDER", {})
@@ -118,12 +121,15 @@ class LarderCache(RedisCache):
             raise ImproperlyConfigured(f"invalid settings for LarderCache: {error}") from error
         self._core = self._settings._core
         self._guarded = self.__dict__["_cache"] = _Guarded(stock, self._core)
+        self._has_replicas = len(stock._servers) > 1
+        self._pages = Pages(self, self._settings, self._core, self._has_replicas)
 
     def _key(self, key: Any, version: int | None) -> bytes:
         return self.make_key(key, version).encode()
 
     def _request(self, key: Any, default: Any, timeout: Any, version: int | None, tags: Iterable[str]) -> Request:
         core = self._core
+        self._pages.cancel(key, version)
         name = self.make_and_validate_key(key, version).encode()
         if len(core.loaded) >= LOADED_KEYS_MAX:
             core.loaded.clear()
@@ -138,7 +144,9 @@ class LarderCache(RedisCache):
     ) -> Any:
         """As in Django, but one caller in all processes runs a callable `default`, and an outage raises nothing."""
         if not callable(default) and not tags:
-            return super().get_or_set(key, default, timeout, version)
+            return self._read(
+                lambda: RedisCache.get_or_set(self, key, default, timeout, version), [key], version, default
+            )
         return run(self._core.get(THREADS, self._request(key, default, timeout, version, tags)))
 
     async def aget_or_set(
@@ -146,7 +154,7 @@ class LarderCache(RedisCache):
     ) -> Any:
         """See `get_or_set`. `default` may also be a coroutine function."""
         if not callable(default) and not tags:
-            return await super().aget_or_set(key, default, timeout, version)
+            return await sync_to_async(self.get_or_set)(key, default, timeout, version)
         return await self._core.get(_ThreadedTasks(), self._request(key, default, timeout, version, tags))
 
     def invalidate(self, *tags: str) -> int:
@@ -160,37 +168,105 @@ class LarderCache(RedisCache):
         return bool(self._core.pending) and self._core.is_pending(self._key(key, version))
 
     def _page(self, method: Any, key: str, version: int | None, *arguments: Any) -> Any:
-        """Reads or stores a rendered page. Returns None in an outage."""
+        """Reads or stores a rendered page without a lease. Returns None in an outage."""
         try:
             return None if self._core.server.outage(self._key(key, version)) else method(key, *arguments, version)
         except FAULTS as error:
             if isinstance(error, AuthenticationError):
                 raise
 
+    def _is_down(self, keys: list[Any], version: int | None) -> bool:
+        server = self._core.server
+        return bool(server.outages) and any(server.outage(self._key(key, version)) for key in keys)
+
+    def _read(self, read: Callable[[], T], keys: list[Any], version: int | None, miss: T) -> T:
+        """Returns `miss` in an outage if the site has asked for that. A false miss could open a lock or lift a limit."""
+        if not self._miss_on_error.covers(keys):
+            return read()
+        if not self._has_replicas and self._is_down(keys, version):
+            return miss
+        try:
+            return read()
+        except AuthenticationError:
+            raise
+        except FAULTS as error:
+            self._core.report(error, self._settings)
+            return miss
+
+    def _write(self, write: Callable[[], object], keys: list[Any], timeout: Any, version: int | None) -> None:
+        """Under `miss_on_error`, reports a failed write, and deletes the value that it should have replaced."""
+        if self.get_backend_timeout(timeout) == 0:
+            self._outdate_renders(keys, version)
+            write()
+            return
+        if not self._miss_on_error.covers(keys):
+            write()
+            return
+        try:
+            if not self._is_down(keys, version):
+                write()
+                return
+        except AuthenticationError:
+            raise
+        except FAULTS:
+            pass
+        core = self._core
+        names = [self._key(key, version) for key in keys]
+        run(core.overtake(names))
+        fate = "the old one is deleted in the background"
+        for name in names:
+            if len(core.pending) < PENDING_MAX // 2 or core.is_pending(name):  # The rest is kept for deletions.
+                core.remember(("DEL", name))
+            else:
+                fate = "too many deletions are pending to remove the old one"
+        core.report(Unavailable(f"the cache server is down, so a value was not stored; {fate}"), self._settings)
+
+    def _outdate_renders(self, keys: list[Any], version: int | None) -> None:
+        """Ends the leases on other keys under which these may be rendered. It must precede their deletion."""
+        exists = functools.partial(self._guarded.call, self._settings.redis_client.exists)
+        # In an outage the deletion itself fails, and is repeated if it may be.
+        with suppress(*FAULTS, NoPermissionError):
+            if names := self._pages.guards(keys, version, exists):
+                self._guarded.call(self._guarded.client.delete_many, names)
+
     def get(self, key: Any, default: Any = None, version: int | None = None) -> Any:
         if self._is_deleted(key, version):
             return default
+        read = super().get
         if default is None and str(key).startswith(PAGE_PREFIXES):
-            return self._page(super().get, key, version, None)
-        return super().get(key, default, version)
+            return self._pages.get(key, version, lambda: self._page(read, key, version, None))
+        return self._read(lambda: read(key, default, version), [key], version, default)
 
     def get_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
-        return super().get_many([key for key in keys if not self._is_deleted(key, version)], version)
+        wanted = [key for key in keys if not self._is_deleted(key, version)]
+        return self._read(functools.partial(super().get_many, wanted, version), wanted, version, {})
 
     def has_key(self, key: Any, version: int | None = None) -> bool:
-        return not self._is_deleted(key, version) and super().has_key(key, version)
+        read = functools.partial(super().has_key, key, version)
+        return not self._is_deleted(key, version) and self._read(read, [key], version, False)
 
     def add(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
+        self._pages.cancel(key, version)
         if self._is_deleted(key, version):
             self.delete(key, version)
         return super().add(key, value, timeout, version)
 
     def set(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> Any:
-        if str(key).startswith(PAGE_PREFIXES):
-            return self._page(super().set, key, version, value, timeout)
-        super().set(key, value, timeout, version)
+        if not str(key).startswith(PAGE_PREFIXES):
+            return self._write(functools.partial(super().set, key, value, timeout, version), [key], timeout, version)
+        ttl = self.get_backend_timeout(timeout)
+        if not self._pages.set(key, value, ttl, version):
+            if ttl == 0 and not self._is_down([key], version):
+                self._outdate_renders([key], version)
+            self._page(super().set, key, version, value, timeout)
 
     def set_many(self, data: dict[Any, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> list[Any]:
+        for key in data:
+            self._pages.cancel(key, version)
+        self._write(lambda: self._set_many(data, timeout, version), list(data), timeout, version)
+        return []
+
+    def _set_many(self, data: dict[Any, Any], timeout: Any, version: int | None) -> list[Any]:
         try:
             return super().set_many(data, timeout, version)
         except ResponseError as error:  # The stock transaction cannot span nodes.
@@ -205,9 +281,15 @@ class LarderCache(RedisCache):
         return []
 
     def delete(self, key: Any, version: int | None = None) -> bool:
+        self._outdate_renders([key], version)
         if self._key(key, version) in self._core.loaded:
             return run(self._core.delete(self.make_and_validate_key(key, version).encode()))
         return super().delete(key, version)
+
+    def delete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
+        keys = list(keys)
+        self._outdate_renders(keys, version)
+        super().delete_many(keys, version)
 
     async def adelete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
         # Django's loop would stop at the first failure, and leave the other keys readable.

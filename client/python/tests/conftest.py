@@ -1,13 +1,18 @@
 import itertools
 from contextlib import ExitStack, closing
 
+import django
 import pytest
 import redis
 import redis.asyncio
+from django.conf import settings
 from redis.crc import key_slot
 from support import HOST, PATIENT, Blocking, Node, until
 
 from larder_cache import AsyncCache, Cache, _core, _runtime
+
+settings.configure(ALLOWED_HOSTS=["*"], ROOT_URLCONF="django_site", SECRET_KEY="test")
+django.setup()
 
 
 @pytest.fixture(autouse=True)

@@ -5,7 +5,6 @@ import uuid
 
 import pytest
 import redis
-from django.conf import settings
 from django.core.cache.backends.redis import RedisCache
 from django.core.exceptions import ImproperlyConfigured
 from django.http import Http404, HttpResponse
@@ -155,8 +154,6 @@ def test_a_cluster_works_on_both_ports(cluster):
 @pytest.mark.parametrize("fault", ["pause", "kill"])
 def test_an_outage_spares_pages_and_blocks_no_method(node, monkeypatch, fault):
     monkeypatch.setattr("larder_cache.django.SOCKET_TIMEOUT", 0.5)
-    if not settings.configured:
-        settings.configure(ALLOWED_HOSTS=["*"])
     cache = backend(node)
     monkeypatch.setattr("django.middleware.cache.caches", {"default": cache})
     view = cache_page(600)(lambda _: HttpResponse(uuid.uuid4().hex))
