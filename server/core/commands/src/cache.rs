@@ -9,9 +9,11 @@ mod guard;
 mod hot_copies;
 mod invalidation;
 mod lease_commands;
+mod purges;
 mod read;
 mod top;
 mod versions;
+mod waits;
 mod warm;
 mod write;
 
@@ -31,6 +33,7 @@ use larder_operations::rules;
 use larder_rules::rule_set::{RULES_MAX, check_prefix};
 use larder_rules::{AbsentMarker, Rule, RuleError, RulePolicy};
 use larder_store::TenantUsages;
+pub use purges::{discard_outdated, miss_rule, restore_counter, yields_to_later_load};
 pub use read::{
     count_hit, count_nil_of_node, count_read, get, get_many, get_view, is_plain_hit, may_fill, note_reader, read_hash,
     reply_without_lease, request_load,
@@ -39,8 +42,8 @@ use std::sync::Arc;
 pub use top::{survey, top_report};
 pub use versions::set_versioned;
 pub use write::{
-    ExpirySpec, WrittenValue, answers_lease, delete_missing, exempt_counter, note_refused_fill, remove_expiry,
-    remove_stale, retention_of, set_expiry,
+    ExpirySpec, WrittenValue, answers_lease, delete_missing, exempt_counter, note_counter, note_refused_fill,
+    remove_expiry, remove_stale, retention_of, set_expiry,
 };
 
 pub const COMMANDS: &[Command] = &[

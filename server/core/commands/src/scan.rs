@@ -14,8 +14,8 @@ const COUNT_DEFAULT: usize = 10;
 pub struct ScanOptions<'a> {
     /// The approximate number of elements to visit.
     pub count: usize,
-    /// `None` matches every element, like a single `*`.
-    pattern: Option<&'a [u8]>,
+    /// `None` matches every element.
+    pub pattern: Option<&'a [u8]>,
 }
 
 impl<'a> ScanOptions<'a> {
@@ -47,7 +47,7 @@ impl<'a> ScanOptions<'a> {
         if args.take("COUNT") {
             self.count = usize::try_from(args.int()?).ok().filter(|count| *count > 0).ok_or(ErrorReply::Syntax)?;
         } else if args.take("MATCH") {
-            self.pattern = Some(args.word()?).filter(|pattern| *pattern != b"*");
+            self.pattern = Some(args.word()?);
         } else {
             return Ok(false);
         }
@@ -56,7 +56,7 @@ impl<'a> ScanOptions<'a> {
 
     /// Whether a name matches the pattern.
     pub fn matches(&self, name: &[u8]) -> bool {
-        self.pattern.is_none_or(|pattern| glob::matches(pattern, name, false))
+        self.pattern.is_none_or(|pattern| pattern == b"*" || glob::matches(pattern, name, false))
     }
 
     /// Whether an element matches the pattern.
@@ -67,7 +67,7 @@ impl<'a> ScanOptions<'a> {
 
     /// Whether the pattern matches everything, so that names need not be compared.
     pub fn matches_all(&self) -> bool {
-        self.pattern.is_none()
+        self.pattern.is_none_or(|pattern| pattern == b"*")
     }
 }
 

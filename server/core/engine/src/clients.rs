@@ -12,6 +12,7 @@ use crate::endpoint::Endpoint;
 use crate::stats::Counter;
 use crate::tls::ClientTls;
 use larder_request::error_reply::ErrorReply;
+use larder_rules::lease::PoolProbe;
 pub use monitors::Monitors;
 use parking_lot::Mutex;
 pub use remote_wait::RemoteWait;
@@ -100,6 +101,7 @@ pub struct Client {
     leases: Mutex<Vec<LeasedKey>>,
     /// The client for whose lease it waits in full, or 0.
     pub awaited_holder: AtomicU64,
+    pub pool_probe: Mutex<PoolProbe>,
     /// Whether it still has to authenticate.
     pub awaits_login: AtomicBool,
     pub tls: ClientTls,
@@ -249,6 +251,7 @@ impl Client {
             last_write_offset: AtomicU64::new(0),
             leases: Mutex::default(),
             awaited_holder: AtomicU64::new(0),
+            pool_probe: Mutex::default(),
             awaits_login: AtomicBool::new(false),
             tls: ClientTls::default(),
             remote_wait: Mutex::default(),

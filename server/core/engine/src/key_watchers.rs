@@ -15,6 +15,7 @@ use larder_base::cache_line::OwnLine;
 use larder_base::hash::ProcessHasher;
 use larder_base::while_blocked;
 use larder_rules::LoadLease;
+use larder_rules::lease::HostWaits;
 use larder_rules::load_times::LoadTimes;
 use larder_store::{ChangeKind, Store};
 use parking_lot::Mutex;
@@ -48,6 +49,8 @@ pub struct KeyWatchers {
     /// Whether there ever was a lease.
     has_leases: AtomicBool,
     pub load_times: LoadTimes,
+    /// The waits for leases, by a hash of the client's host.
+    host_waits: Box<[Mutex<HostWaits>]>,
 }
 
 /// The numbers of keys that clients watch or wait for.
@@ -243,6 +246,7 @@ impl KeyWatchers {
             arrivals: AtomicU64::new(0),
             has_leases: AtomicBool::new(false),
             load_times: LoadTimes::default(),
+            host_waits: (0..leases::HOSTS).map(|_| Mutex::default()).collect(),
             tracked_keys: AtomicUsize::new(0),
             tracked_items: AtomicUsize::new(0),
             watched_keys: AtomicUsize::new(0),

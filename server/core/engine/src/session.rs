@@ -108,11 +108,24 @@ pub struct LeaseUse {
     pub granted_in_read: u64,
     /// The hash of the key that it has last written after a nil, and the token of that nil.
     pub last_load: Option<(u64, u64)>,
+    /// Its last write that answered a nil. The loader's next writes share its fate.
+    pub last_fill: Option<LastFill>,
+    /// The hash of the collection that it has last used as a counter or a lock.
+    pub last_counter: u64,
     /// Whether several callers use the connection at the same time: it has sent a request before another had its reply.
     pub is_shared: bool,
     /// When the first wait among the unanswered requests began, in `Clock::steady_ms`. Later waits count from there too, so
     /// that they do not add up.
     pub waiting_since_ms: Option<u64>,
+}
+
+/// A write under a rule with leases that has answered a nil.
+#[derive(Clone, Copy, Debug)]
+pub struct LastFill {
+    pub rule_id: usize,
+    /// Unix time in milliseconds.
+    pub at_ms: u64,
+    pub is_outdated: bool,
 }
 
 /// What a client knows about the cluster.
@@ -183,6 +196,8 @@ impl Session {
                 has_input_ended: false,
                 granted_in_read: 0,
                 last_load: None,
+                last_fill: None,
+                last_counter: 0,
                 is_shared: false,
                 waiting_since_ms: None,
             },

@@ -28,7 +28,7 @@ pub fn flush(engine: &Engine, db: Option<usize>) {
     engine.compression.record_flush(db);
     let physical = db.map(|db| engine.store.database(db));
     engine.key_watchers.mark_changed(|of, key| physical.is_none_or(|db| db == of) && has_key(engine, of, key));
-    engine.key_watchers.revoke_leases(|of, _| physical.is_none_or(|db| db == of));
+    crate::loads::outdate(engine, b"", |of, _| physical.is_none_or(|db| db == of));
     match db {
         Some(db) => engine.store.flush(db),
         None => engine.store.flush_all(),
@@ -53,7 +53,7 @@ pub fn flush_strings(engine: &Engine, db: usize) {
     engine.warm.record_flush();
     engine.compression.record_flush(Some(db));
     let physical = engine.store.database(db);
-    engine.key_watchers.revoke_leases(|of, _| of == physical);
+    crate::loads::outdate(engine, b"", |of, _| of == physical);
     engine.store.flush_strings(db);
 }
 
@@ -70,7 +70,7 @@ pub fn swap(engine: &Engine, one: usize, other: usize) {
     engine.compression.record_flush(Some(other));
     let (one, other) = (engine.store.database(one), engine.store.database(other));
     engine.key_watchers.swap_databases(one, other);
-    engine.key_watchers.revoke_leases(|db, _| db == one || db == other);
+    crate::loads::outdate(engine, b"", |db, _| db == one || db == other);
     engine.key_watchers.mark_changed(|db, key| {
         (db == one || db == other) && (has_key(engine, one, key) || has_key(engine, other, key))
     });

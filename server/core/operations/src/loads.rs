@@ -3,6 +3,7 @@
 use larder_engine::blocking::BlockedOn;
 use larder_engine::{Engine, key_watchers};
 use larder_rules::Rule;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// Ends the load of a key. The next client that waits to load a key of the same rule gets its lease.
 pub fn end(engine: &Engine, key: &[u8], token: u64) {
@@ -12,6 +13,27 @@ pub fn end(engine: &Engine, key: &[u8], token: u64) {
             admit_next_load(engine, rule);
         }
     });
+}
+
+/// Outdates the running loads of the keys that `concerns` selects by physical database and name. All begin with `prefix`.
+pub fn outdate(engine: &Engine, prefix: &[u8], concerns: impl Fn(usize, &[u8]) -> bool) {
+    note_purge(engine, prefix);
+    for (key, token) in engine.key_watchers.revoke_leases(concerns) {
+        end(engine, &key, token);
+    }
+}
+
+/// Tells the rules that keys with a prefix are being purged. Their loaders may write other keys than those that they missed.
+pub fn note_purge(engine: &Engine, prefix: &[u8]) {
+    if !engine.rules.has_any() {
+        return;
+    }
+    let now_ms = engine.clock.steady_ms();
+    for rule in engine.rules.all().iter() {
+        if rule.policy.lease && (rule.prefix.starts_with(prefix) || prefix.starts_with(&rule.prefix)) {
+            rule.counts.purged_until_ms.store(now_ms + rule.policy.lease_time.as_millis() as u64, Relaxed);
+        }
+    }
 }
 
 /// Wakes the clients that wait to load a key of the rule, as far as its limit on concurrent loads allows.

@@ -36,15 +36,15 @@ pub fn is_read(words: RequestWords<'_>) -> bool {
 pub fn is_own_fill(words: RequestWords<'_>, session: &Session, engine: &Engine) -> bool {
     let Some(info) = find(words).filter(|info| info.row.flags.contains(Flags::FILLS)) else { return false };
     let db = engine.store.database(session.db);
-    let now_ms = engine.clock.steady_ms();
     let is_own = |at| {
         let key = engine.store.key(words.get(at));
         // A request that came with the read was sent before its nil.
         !session.has_new_lease(key.place.hash)
             && CachedView::default().current(&engine.cluster).is_none_or(|access| access.serves(key.place.slot))
-            && engine.key_watchers.with_lease(key.place.stripe(), db, key.bytes, |lease| {
-                lease.awaits_fill_from(session.client.id, now_ms)
-            }) == Some(true)
+            && engine
+                .key_watchers
+                .with_lease(key.place.stripe(), db, key.bytes, |lease| lease.awaits_fill_from(session.client.id))
+                == Some(true)
     };
     session.replies == ReplyMode::On && info.key_positions(words).into_iter().all(is_own)
 }

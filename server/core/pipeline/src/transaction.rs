@@ -150,11 +150,14 @@ pub fn exec(
     } else {
         let run = TransactionRun { call, queue: &queue, function_changes: RefCell::default() };
         let output_offset = reply.out.len();
+        let is_conditional = !session.watched.is_empty();
+        let is_read_only = !is_conditional && !queue.flags().contains(Flags::WRITE);
+        let atomic = AtomicRun { is_read_only, is_conditional, ..AtomicRun::default() };
         let ran = catch_panic("exec", || match run.needs_barrier() {
             true => {
                 let done = pass.run_exclusive(|| match call.admit_again(info, Some(&queue), session) {
                     Ok(Readmission::Run { has_lease }) => {
-                        session.atomic = Some(AtomicRun { holds_barrier: true, has_lease, ..AtomicRun::default() });
+                        session.atomic = Some(AtomicRun { holds_barrier: true, has_lease, ..atomic });
                         run.run_with_barrier(session, reply)
                     }
                     Ok(Readmission::Stop(done)) => Ok(done),
@@ -163,7 +166,7 @@ pub fn exec(
                 done.unwrap_or_else(|| Err(exec_aborted(BUSY, call.engine)))
             }
             false => {
-                session.atomic = Some(AtomicRun { has_lease, ..AtomicRun::default() });
+                session.atomic = Some(AtomicRun { has_lease, ..atomic });
                 run.run_with_locks(session, reply)
             }
         });

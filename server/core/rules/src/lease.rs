@@ -5,17 +5,18 @@
 //! al., "Scaling Memcache at Facebook", NSDI 2013, section 3.2.1, describe leases for clients that support them.) For a key
 //! with a loader, the node holds the lease itself.
 //!
-//! A plain `GET` cannot promise a `SET`: the row may not exist, or the load may fail. So a lease also knows everyone else
-//! who got nil. `turns` decides when one more of the waiting readers loads, and `open_loads` which writes may be outdated.
+//! A plain `GET` cannot promise a `SET`: the row may not exist, or the load may fail. So `turns` decides when one more
+//! of the waiting readers loads, and `pools` ends waits that keep a loader from its connections. The store's record of open
+//! misses knows everyone who got nil, and which of their writes a purge has outdated.
 
-mod open_loads;
+mod pools;
 #[cfg(test)]
 mod tests;
 mod turns;
 
 use super::RulePolicy;
 use super::entry_state::StaleUse;
-use open_loads::OpenLoads;
+pub use pools::{HostWaits, PoolProbe};
 use std::time::Duration;
 use turns::Turns;
 
@@ -28,8 +29,10 @@ pub fn lease_wait(policy: &RulePolicy) -> Duration {
     policy.lease_wait.or(policy.lease_wait_max).unwrap_or(WAIT_DEFAULT.min(policy.lease_time))
 }
 
-/// How long a value is kept that may have been read from the database before an invalidation.
-pub const DOUBTFUL_TTL_MS: u64 = 1000;
+/// How many readers load a missing key if that takes `load_ms`, and nothing is known about its earlier loads.
+pub fn loaders_of_first_load(load_ms: u64) -> u64 {
+    turns::loaders_within(load_ms)
+}
 
 /// After this many failed loads in a row, a key without a stale value is exempt from leases for a while. Possibly no
 /// client ever sets it.
@@ -69,18 +72,10 @@ pub struct LoadLease {
     /// How long the key's last load took, unless a later one has failed.
     pub usual_ms: Option<u64>,
     turns: Turns,
-    open_loads: OpenLoads,
-    /// The connection of the last write, if that probably came from a load that began before an invalidation.
-    outdated_writer: Option<u64>,
-    /// Set if the last write was doubtful, and has lost part of its TTL.
-    shortened: Option<ShortenedTtl>,
-}
-
-/// The expiry of a doubtful value and the one that its write asked for, as Unix times in milliseconds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ShortenedTtl {
-    pub expiry_ms: u64,
-    pub requested_ms: u64,
+    /// Until when an ordinary client that got nil may write the key. The lease stays until then, to hear of purges.
+    nils_until_ms: u64,
+    /// Whether the key was purged since [`LoadLease::take_purge`].
+    is_purged: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -115,8 +110,6 @@ pub struct LeaseRequest {
     pub is_gradual: bool,
     pub may_wait: bool,
     pub sharing: Sharing,
-    /// After this long without any request for the key, its load is taken to have ended without a value.
-    pub silence_ms_max: u64,
     pub stale: StaleUse,
     /// Whether the client may be asked to load the value. If not, it gets the stale value or nil.
     pub may_load: bool,
@@ -150,17 +143,6 @@ pub enum LeaseDecision {
     Nil,
 }
 
-/// What a write of a value means for the lease of its key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LeasedWrite {
-    /// How long the load took, if the lease was held.
-    pub took_ms: Option<u64>,
-    /// Whether a client has got nil for the key, and may have loaded this value.
-    pub answers_nil: bool,
-    /// Whether the value may have been read from the database before an invalidation.
-    pub is_doubtful: bool,
-}
-
 impl LoadLease {
     /// Gives the lease to the node itself, while it loads the key.
     pub fn grant_to_node(&mut self, token: u64, now_ms: u64, lease_ms: u64) {
@@ -185,11 +167,9 @@ impl LoadLease {
         if self.state != LeaseState::Held {
             self.rule_id = request.rule_id;
         }
-        let is_abandoned = !self.is_explicit && now_ms.saturating_sub(self.asked_ms) > request.silence_ms_max;
         self.asked_ms = now_ms;
         let has_stale = request.stale.if_error || request.stale.while_loading;
         let decision = match self.state {
-            LeaseState::Held if request.stale.while_loading && is_abandoned => LeaseDecision::Nil,
             LeaseState::Held if request.stale.while_loading => LeaseDecision::Stale,
             LeaseState::Held => {
                 self.wait_ms(connection, now_ms, request).map_or(LeaseDecision::Nil, LeaseDecision::Wait)
@@ -217,10 +197,9 @@ impl LoadLease {
     fn yields_to(&self, connection: u64, now_ms: u64, request: &LeaseRequest) -> bool {
         let is_own = self.holder == connection && request.sharing != Sharing::Forwarded;
         let is_overdue = !request.stale.while_loading && now_ms > self.since_ms + request.wait_ms;
-        let is_held_by_plain_read = self.state == LeaseState::Held && !self.is_explicit && self.holder != 0;
         request.by_token
             && (self.state == LeaseState::Bypassed
-                || is_held_by_plain_read && request.may_wait && !request.is_busy && (is_own || is_overdue))
+                || self.is_held_by_plain_read() && request.may_wait && !request.is_busy && (is_own || is_overdue))
     }
 
     /// Records that a client has got nil, and may write the key.
@@ -231,28 +210,26 @@ impl LoadLease {
             self.turns.add_loader(connection, now_ms, request, self.usual_ms);
         }
         if !request.by_token {
-            self.open_loads.begin(request.token, now_ms, request.lease_ms);
-            self.open_loads.add_reader(connection, request.may_load, now_ms);
+            self.nils_until_ms = self.nils_until_ms.max(now_ms + request.lease_ms);
         }
     }
 
     /// How long a connection waits for the load under way before it asks again. `None` if it should not wait.
     pub fn wait_ms(&self, connection: u64, now_ms: u64, request: &LeaseRequest) -> Option<u64> {
-        let is_pointless = self.holder == connection
-            && match request.sharing {
-                // The loader itself may read again. Further reads come from callers to which a pool lent the connection.
-                Sharing::Exclusive => self.turns.loads_of(connection) == 1,
-                // Its fill could not pass the read.
-                Sharing::Shared => self.is_next_write_outdated(connection, now_ms),
-                Sharing::Forwarded => false,
-            };
-        let wait_ms = match () {
-            () if self.state != LeaseState::Held || request.stale.while_loading || !request.may_wait => 0,
-            // Callers would otherwise queue up, to fail one after another.
-            () if request.by_token && self.failed_loads >= FAILED_LOADS_MAX && !request.is_busy => 0,
-            () if request.by_token => request.wait_ms,
-            () if is_pointless => 0,
-            () => self.turns.wait_ms(now_ms, request, self.usual_ms),
+        if self.state != LeaseState::Held || request.stale.while_loading || !request.may_wait {
+            return None;
+        }
+        // The loader itself may read again. Further reads come from callers to which a pool lent the connection.
+        let may_be_loader =
+            self.holder == connection && request.sharing == Sharing::Exclusive && self.turns.loads_of(connection) == 1;
+        // Callers with tokens would otherwise queue up, to fail one after another.
+        let keeps_failing = self.failed_loads >= FAILED_LOADS_MAX && !request.is_busy;
+        let wait_ms = if request.by_token {
+            if keeps_failing { 0 } else { request.wait_ms }
+        } else if may_be_loader {
+            0
+        } else {
+            self.turns.wait_ms(now_ms, request, self.usual_ms)
         };
         Some(wait_ms.min(self.until_ms.saturating_sub(now_ms))).filter(|ms| *ms > 0)
     }
@@ -321,74 +298,45 @@ impl LoadLease {
         was_holder
     }
 
-    /// A value is about to be written. It is `is_verified` if it comes with the token of this lease.
-    pub fn write(&mut self, connection: u64, sharing: Sharing, now_ms: u64, is_verified: bool) -> LeasedWrite {
-        let is_held = self.state == LeaseState::Held;
-        let answers_nil = self.state != LeaseState::Ended || self.has_open_loads(now_ms);
-        // One caller that has read the key again after the deletion has the new value.
-        let is_outdated = self.is_next_write_outdated(connection, now_ms)
-            && (self.turns.loads_of(connection) == 0 || sharing != Sharing::Exclusive);
-        self.open_loads.remove_reader(connection);
-        let is_doubtful = !is_verified && self.open_loads.end(now_ms);
-        self.outdated_writer = (is_doubtful && is_outdated).then_some(connection);
-        self.shortened = None;
-        let took_ms = is_held.then(|| now_ms.saturating_sub(self.since_ms));
-        self.usual_ms = took_ms.filter(|_| !is_doubtful).or(self.usual_ms);
-        LeasedWrite { took_ms, answers_nil, is_doubtful }
+    /// A value is about to be stored. Returns how long its load took, if the lease is held.
+    pub fn write(&mut self, now_ms: u64) -> Option<u64> {
+        let took_ms = (self.state == LeaseState::Held).then(|| now_ms.saturating_sub(self.since_ms));
+        self.usual_ms = took_ms.or(self.usual_ms);
+        took_ms
     }
 
-    /// Whether a connection probably still loads a value from before an invalidation. If the key was never loaded, its nil
-    /// may well have been for a missing row, so the value only gives way to another connection's load.
-    fn is_next_write_outdated(&self, connection: u64, now_ms: u64) -> bool {
-        self.open_loads.is_outdated(connection, now_ms)
-            && (self.usual_ms.is_some() || self.state == LeaseState::Held && self.turns.loads_of(connection) == 0)
+    /// Every client that got nil has written the key, so a purge would outdate nothing.
+    pub fn forget_nils(&mut self) {
+        self.nils_until_ms = 0;
     }
 
-    /// The key was incremented, so its nils were no loads. Returns how its TTL was shortened.
-    pub fn note_counter(&mut self) -> Option<ShortenedTtl> {
-        self.open_loads = OpenLoads::default();
-        self.shortened.take()
-    }
-
-    /// A conditional write has found the key. It may have been the end of a load. Returns whether it has ended the lease.
-    pub fn write_refused(&mut self, connection: u64, now_ms: u64) -> bool {
-        if !self.has_open_loads(now_ms) {
-            return false;
-        }
-        self.open_loads.remove_reader(connection);
-        self.open_loads.end(now_ms);
-        self.outdated_writer = None;
-        self.end(false)
-    }
-
-    /// The key was written, or with `is_invalidation` deleted. Returns whether that has ended the lease.
-    pub fn end(&mut self, is_invalidation: bool) -> bool {
-        if is_invalidation {
-            self.open_loads.invalidate();
-            self.shortened = None;
-        } else if self.has_outdated_value() {
-            return false;
-        }
+    /// The key was written, or with `is_purge` deleted. Returns whether that has ended the lease.
+    pub fn end(&mut self, is_purge: bool) -> bool {
+        self.is_purged |= is_purge;
         self.failed_loads = 0;
         self.turns = Turns::default();
         self.first_until_ms = None;
-        self.outdated_writer = None;
         std::mem::replace(&mut self.state, LeaseState::Ended) != LeaseState::Ended
     }
 
-    fn has_outdated_value(&self) -> bool {
-        self.outdated_writer.is_some() && self.shortened.is_some()
+    /// Whether the key was purged since the last call.
+    pub fn take_purge(&mut self) -> bool {
+        std::mem::take(&mut self.is_purged)
     }
 
-    /// Whether the key counts as missing for a connection, because its value is probably outdated. Its writer still reads it
-    /// until another load begins.
-    pub fn hides_value_from(&self, connection: u64) -> bool {
-        self.has_outdated_value() && (self.state == LeaseState::Held || self.outdated_writer != Some(connection))
+    /// Whether a client has been asked to load the key since it was last written or purged.
+    pub fn has_begun(&self) -> bool {
+        self.state != LeaseState::Ended
+    }
+
+    /// Whether an ordinary client holds the lease, which does not report the end of its load.
+    pub fn is_held_by_plain_read(&self) -> bool {
+        self.state == LeaseState::Held && !self.is_explicit && self.holder != 0
     }
 
     /// Whether a write from this connection is a fill that waiting readers may get.
-    pub fn awaits_fill_from(&self, connection: u64, now_ms: u64) -> bool {
-        self.turns.loads_of(connection) > 0 && !self.is_next_write_outdated(connection, now_ms)
+    pub fn awaits_fill_from(&self, connection: u64) -> bool {
+        self.turns.loads_of(connection) > 0
     }
 
     /// Whether the time for a load has passed since the first nil, and no client has set the key.
@@ -409,21 +357,6 @@ impl LoadLease {
         (self.rule_id != 0 || !is_running).then_some((self.rule_id, (is_running, is_contended, self.asked_ms)))
     }
 
-    /// Whether an ordinary client has got nil for the key, and may be about to write it.
-    pub fn has_open_loads(&self, now_ms: u64) -> bool {
-        self.open_loads.has_any(now_ms)
-    }
-
-    /// Like [`LoadLease::has_open_loads`], but only until the first write.
-    pub fn awaits_write(&self, now_ms: u64) -> bool {
-        self.state != LeaseState::Ended && self.has_open_loads(now_ms)
-    }
-
-    /// Stores how the TTL of the value that is being written was shortened.
-    pub fn set_shortened(&mut self, shortened: ShortenedTtl) {
-        self.shortened = Some(shortened);
-    }
-
     /// Whether the lease with this token is still held. No other client has been asked to load since.
     pub fn is_held_with(&self, token: u64) -> bool {
         self.state == LeaseState::Held && self.token == token
@@ -434,11 +367,6 @@ impl LoadLease {
         (self.state == LeaseState::Held).then_some(self.token)
     }
 
-    /// A token from no later than the oldest nil that has had no write. Tokens order leases and invalidations.
-    pub fn oldest_open_token(&self) -> Option<u64> {
-        self.open_loads.oldest_token()
-    }
-
     /// The number of failed loads in a row.
     pub fn failed_loads(&self) -> u8 {
         self.failed_loads
@@ -447,7 +375,7 @@ impl LoadLease {
     /// Whether nothing but its history would be lost with it. The result of the load may still count.
     pub fn is_timed_out(&self, now_ms: u64) -> bool {
         let until_ms = if self.state == LeaseState::Ended { 0 } else { self.until_ms };
-        now_ms >= until_ms.max(self.open_loads.relevant_until_ms() + self.shortened.map_or(0, |_| DOUBTFUL_TTL_MS))
+        now_ms >= until_ms.max(self.nils_until_ms)
     }
 
     /// Whether the lease no longer influences any decision and may be removed.

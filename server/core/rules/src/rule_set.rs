@@ -92,7 +92,7 @@ pub struct RuleStats {
     /// Keys that were set after a miss, and their total load time.
     pub loaded: SpreadCounter,
     pub load_ms: SpreadCounter,
-    /// Values that were kept for only a moment, because they may have been read before an invalidation.
+    /// Values that were discarded, because they may have been loaded before a purge.
     pub doubtful: SpreadCounter,
     /// TTLs that were shortened at random.
     pub ttls_shortened: SpreadCounter,
@@ -113,28 +113,27 @@ pub struct RuleStats {
     pub loads: LoadLimiter,
     pub breaker: CircuitBreaker,
     pub uses: KeyUses,
-    /// The slowest load under a lease, which fades with each faster one. 0 before the first.
-    slowest_load_ms: AtomicU64,
+    /// Until when its clients count as pooled, in milliseconds of a monotonic clock.
+    pooled_until_ms: AtomicU64,
+    /// Until when a load may run that began before the last flush, clear or search by pattern, on the same clock.
+    pub purged_until_ms: AtomicU64,
 }
 
 impl RuleStats {
-    /// Records a load under a lease that has ended with a value.
-    pub fn record_fill(&self, took_ms: u64) {
-        self.breaker.record_success();
-        let slowest_ms = self.slowest_load_ms.load(Relaxed);
-        larder_base::store_if_changed!(
-            self.slowest_load_ms,
-            (slowest_ms - slowest_ms.div_ceil(512)).max(took_ms).max(1)
-        );
+    /// Tells the rule from others. Not 0.
+    pub fn id(&self) -> usize {
+        std::ptr::from_ref(self).addr()
     }
 
-    /// How long a key may go without a read or a write before its load is taken to have found nothing. The lower limit
-    /// keeps a wrong guess to four loads a second.
-    pub fn silence_ms_max(&self) -> u64 {
-        match self.slowest_load_ms.load(Relaxed) {
-            0 => u64::MAX,
-            slowest_ms => (2 * slowest_ms).max(250),
-        }
+    /// Notes that a write has answered the nil of another connection, as happens in a pool.
+    pub fn note_pooled_fill(&self, now_ms: u64) {
+        const MEMORY_S: u64 = 600;
+        larder_base::store_if_changed!(self.pooled_until_ms, (now_ms / 1000 + MEMORY_S) * 1000);
+    }
+
+    /// Whether that has happened lately, so that a connection does not tell whose value it brings.
+    pub fn has_pooled_clients(&self, now_ms: u64) -> bool {
+        now_ms < self.pooled_until_ms.load(Relaxed)
     }
 
     /// Records a GET that waited on this node while another node's key was loading.

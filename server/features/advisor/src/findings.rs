@@ -5,6 +5,7 @@ use crate::proposal::Proposal;
 use larder_base::duration;
 use larder_engine::routing_notices::{CROSS_SLOT_ADVICE, POOL_ADVICE};
 use larder_rules::key_uses::KeyUse;
+use larder_rules::lease::loaders_of_first_load;
 use larder_rules::lease_wait;
 use larder_store::LoadCounts;
 use std::cmp::Reverse;
@@ -144,7 +145,8 @@ impl Group<'_> {
         let policy = self.rule.and_then(|(_, rule)| rule.policy()).unwrap_or_default();
         // An empty cache has stampedes for a moment, and never again.
         let recurs = counts.stampedes >= 2 && counts.warm_stampedes >= 1 || counts.stampede_seconds >= 30;
-        let wasted = counts.duplicates.saturating_sub(if policy.lease { counts.released_duplicates } else { 0 });
+        let released = counts.duplicates.min(counts.duplicated_loads * (loaders_of_first_load(load_ms) - 1));
+        let wasted = counts.duplicates.saturating_sub(if policy.lease { released } else { 0 });
         if !recurs || wasted < (loads / 20).max(5) || wasted.saturating_mul(load_ms) < 250 {
             return None;
         }
@@ -156,7 +158,7 @@ impl Group<'_> {
         changes.extend((!policy.lease).then_some(["lease", "on"]));
         changes.extend(lacks_mget.then_some(["lease-mget", "on"]));
         changes.extend((patience > policy.lease_time).then_some(["lease-time", lease_time.as_str()]));
-        let (mut spared, mut remark) = (counts.duplicates.saturating_sub(counts.released_duplicates), "");
+        let (mut spared, mut remark) = (counts.duplicates.saturating_sub(released), "");
         if counts.shared_connections > 0 || slowest > WAIT_MAX {
             // Stale values help only until a key is deleted, so this promises little.
             spared = counts.expired_duplicates / 4;

@@ -3,17 +3,17 @@
 //! A change crosses, while a fill stays here. A write is a fill if it answers a lease or a recent miss, here or on a
 //! replica. A transaction or script may delete a key in order to fill it, so such a deletion waits for the end of the run.
 
+use crate::filler::{Filler, end_fill};
 use crate::keyspace::state_of;
 use crate::local_writes::{name_of, string_digest};
 use crate::records;
 use crate::state::Sites;
-use larder_commands::cache::answers_lease;
+use larder_commands::cache::{answers_lease, miss_rule};
 use larder_commands::prelude::*;
 use larder_engine::replication::record_also;
 use larder_engine::write::{Commit, KeyBefore, Write};
 use larder_rules::SiteMode;
-use larder_sites::Filler;
-use larder_store::{Key, LockedKeys};
+use larder_store::{Key, LockedKeys, OpenLoad};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
@@ -23,11 +23,6 @@ type Deletions = BTreeMap<(usize, Vec<u8>), bool>;
 thread_local! {
     /// The waiting deletions of this thread's transaction or script.
     static DEFERRED: RefCell<Deletions> = const { RefCell::new(BTreeMap::new()) };
-}
-
-/// Identifies a key among the misses of its stripe.
-fn miss_id(db: usize, key: Key<'_>) -> u64 {
-    key.place.hash.wrapping_add(db as u64)
 }
 
 /// Identifies a connection, unless the clients of another node share it.
@@ -43,6 +38,9 @@ impl Sites {
     /// Looks at a key before a write. The length of a collection serves as its digest.
     pub fn admit_invalidating(&self, cx: &mut Ctx<'_>, write: &Write<'_>) -> KeyBefore {
         let Write { db, key, operation, .. } = *write;
+        if let Some(miss) = cx.store.open_miss(key) {
+            miss.last_answer = None;
+        }
         let state = cx.store.peek(key).map(state_of);
         let is_write = operation == KeyOperation::Write;
         let digest = match cx.command.group.is_on_collections() {
@@ -60,7 +58,7 @@ impl Sites {
     }
 
     /// Follows a write, and queues an invalidation if it crosses. The caller wakes the links.
-    pub fn invalidate(&self, commit: &Commit<'_, '_>, write: &Write<'_>, before: KeyBefore) {
+    pub fn invalidate(&self, commit: &mut Commit<'_, '_>, write: &Write<'_>, before: KeyBefore) {
         let Write { db, key, operation, .. } = *write;
         let existed = before.state.is_some();
         let exists = commit.keys.entry(key).is_some();
@@ -68,7 +66,7 @@ impl Sites {
             KeyOperation::Delete => !self.defer_deletion(commit, write, !existed),
             KeyOperation::Expiry | KeyOperation::FieldExpiry if !existed => return self.note_lookup(commit, key.bytes),
             KeyOperation::Expiry | KeyOperation::FieldExpiry => {
-                self.misses(key.place.stripe()).end_fill(miss_id(db, key), None);
+                end_fill(commit.keys.open_miss(key), None);
                 !exists
             }
             // It might have changed the value that another site has.
@@ -87,10 +85,11 @@ impl Sites {
     }
 
     /// Holds back a deletion that may be the start of a fill. Returns whether it did.
-    fn defer_deletion(&self, commit: &Commit<'_, '_>, write: &Write<'_>, was_missing: bool) -> bool {
+    fn defer_deletion(&self, commit: &mut Commit<'_, '_>, write: &Write<'_>, was_missing: bool) -> bool {
         let Write { db, key, .. } = *write;
+        let now_ms = commit.keys.context().now_ms;
         let may_fill = commit.command.is_some_and(|(session, _)| session.in_transaction())
-            && self.misses(key.place.stripe()).awaits_fill(miss_id(db, key));
+            && commit.keys.open_miss(key).is_some_and(|miss| miss.has_loads(now_ms));
         if may_fill {
             DEFERRED.with_borrow_mut(|deferred| {
                 deferred.entry((db, key.bytes.to_vec())).or_insert(was_missing);
@@ -111,7 +110,7 @@ impl Sites {
         }
     }
 
-    fn answers_miss(&self, commit: &Commit<'_, '_>, write: &Write<'_>, before: KeyBefore) -> bool {
+    fn answers_miss(&self, commit: &mut Commit<'_, '_>, write: &Write<'_>, before: KeyBefore) -> bool {
         let Write { db, key, .. } = *write;
         let Some((session, command)) = commit.command else { return false };
         let name = session.in_transaction().then(|| (db, key.bytes.to_vec()));
@@ -127,7 +126,7 @@ impl Sites {
             now_ms: commit.keys.context().now_ms,
         };
         let load_ms_max = commit.engine.rules.with_rule(key.bytes, |rule| rule.policy.lease_time.as_millis() as u64);
-        let is_fill = self.misses(key.place.stripe()).is_fill(miss_id(db, key), filler, load_ms_max.unwrap_or(0));
+        let is_fill = commit.keys.open_miss(key).is_some_and(|miss| filler.is_fill(miss, load_ms_max.unwrap_or(0)));
         if is_fill && let Some(name) = name {
             DEFERRED.with_borrow_mut(|deferred| deferred.remove(&name));
         }
@@ -139,16 +138,18 @@ impl Sites {
         let Ctx { info, words, .. } = *cx;
         let is_use = info.row.operation != KeyOperation::Bookkeeping && !info.row.flags.contains(Flags::INSPECTS_KEY);
         if is_use && self.has_mode(SiteMode::Invalidate) && !cx.session.kind.is_replay() {
-            let commit = Commit::of(cx, false);
-            info.lock_keys.positions(words.len()).for_each(|at| self.note_lookup(&commit, words.get(at)));
+            let mut commit = Commit::of(cx, false);
+            for at in info.lock_keys.positions(words.len()) {
+                self.note_lookup(&mut commit, words.get(at));
+            }
         }
     }
 
     /// A client that finds no value may load it. One that reads its own fill is done with that.
-    fn note_lookup(&self, commit: &Commit<'_, '_>, name: &[u8]) {
-        let Commit { engine, ref keys, db, command: Some((session, command)), .. } = *commit else { return };
-        let rule = engine.rules.with_rule(name, |rule| (rule.policy.sites, rule.policy.lease));
-        let Some((Some(SiteMode::Invalidate), has_leases)) = rule else { return };
+    fn note_lookup(&self, commit: &mut Commit<'_, '_>, name: &[u8]) {
+        let Commit { engine, ref mut keys, db, command: Some((session, command)), .. } = *commit else { return };
+        let rule = engine.rules.with_rule(name, |rule| (rule.policy.sites, rule.policy.lease, miss_rule(rule)));
+        let Some((Some(SiteMode::Invalidate), has_leases, rule)) = rule else { return };
         let key = engine.store.key(name);
         let stripe = key.place.stripe();
         // `EXPIRE` and its relatives are no reads, unlike `GETEX`.
@@ -156,15 +157,14 @@ impl Sites {
             return;
         }
         let client = client_of(session);
-        match keys.entry(key) {
-            Some(entry) if client.is_some() && entry.object().is_some() => {
-                self.misses(stripe).end_fill(miss_id(db, key), client)
-            }
+        match keys.entry(key).map(|entry| entry.object().is_some()) {
+            Some(true) if client.is_some() => end_fill(keys.open_miss(key), client),
             Some(_) => {}
             None if engine.features.loads(db, name) => {}
             None if engine.store.is_replica() => engine.replication.read_misses.report(db, name),
-            // Under a lease, only one client loads.
-            None => self.misses(stripe).missed(miss_id(db, key), client.filter(|_| !has_leases), keys.context().now_ms),
+            // The lease knows whether the client got nil, and has opened its load.
+            None if has_leases && !command.group.is_on_collections() => {}
+            None => keys.open_load(key, rule, OpenLoad::new(client.unwrap_or(0), keys.context().now_ms)).fill = None,
         }
     }
 
@@ -172,9 +172,9 @@ impl Sites {
     pub fn note_replica_miss(&self, engine: &Engine, db: usize, name: &[u8]) {
         if engine.store.is_replica() {
             engine.replication.read_misses.report(db, name);
-        } else {
-            let key = engine.store.key(name);
-            self.misses(key.place.stripe()).missed_on_replica(miss_id(db, key), engine.clock.now_ms());
+        } else if let Some(rule) = engine.rules.with_rule(name, |rule| miss_rule(rule)) {
+            // The replica may lag, so a fill that has begun here goes on.
+            engine.store.try_open_load(db, engine.store.key(name), rule, OpenLoad::new(0, engine.clock.now_ms()));
         }
     }
 }

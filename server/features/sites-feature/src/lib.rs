@@ -5,6 +5,7 @@
 
 pub mod cli;
 mod commands;
+mod filler;
 mod fills;
 mod info;
 mod keyspace;

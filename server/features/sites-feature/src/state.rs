@@ -3,10 +3,9 @@
 use larder_config::{Config, LiveSettings};
 use larder_engine::Engine;
 use larder_rules::SiteMode;
-use larder_sites::{LinkReport, Mismatch, OpenMisses, Site};
-use larder_store::hash::STRIPES;
+use larder_sites::{LinkReport, Mismatch, Site};
 use larder_wire::slot::SLOTS;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -61,7 +60,6 @@ pub struct Sites {
     pub sweep_due: Notify,
     /// By the index of the peer.
     pub peers: Mutex<Vec<PeerStatus>>,
-    misses: Vec<Mutex<OpenMisses>>,
     are_links_asleep: AtomicBool,
     /// Changes when something is queued, after [`Sites::request_wake`].
     pub queued: watch::Sender<()>,
@@ -80,7 +78,6 @@ impl Sites {
             is_loaded: false.into(),
             sweep_due: Notify::new(),
             peers: Mutex::new(vec![PeerStatus { report, failure: "this node is starting".to_owned() }; peers.len()]),
-            misses: (0..STRIPES).map(|_| Mutex::default()).collect(),
             are_links_asleep: false.into(),
             queued: watch::Sender::new(()),
         }
@@ -112,11 +109,6 @@ impl Sites {
     pub fn set_modes(&self, replicates: bool, invalidates: bool) {
         self.has_replicating_rules.store(replicates, Relaxed);
         self.has_invalidating_rules.store(invalidates, Relaxed);
-    }
-
-    /// The recent misses of a stripe.
-    pub fn misses(&self, stripe: usize) -> MutexGuard<'_, OpenMisses> {
-        self.misses[stripe].lock()
     }
 
     /// Asks for a wake-up at the next change. A link calls this before it looks at the queues, whose locks order the two.

@@ -72,8 +72,7 @@ load_counts! {
     /// Further writes by clients that had missed the key too, and the loads that had any.
     duplicates: saturating_add,
     duplicated_loads: saturating_add,
-    /// The duplicates that a lease would let through, and those of a key that had expired.
-    released_duplicates: saturating_add,
+    /// The duplicates of a key that had expired.
     expired_duplicates: saturating_add,
     /// Not 0 if the last duplicate came from a client library that shares one connection among its callers.
     shared_connections: max,

@@ -8,11 +8,12 @@ use super::header::BlockKind;
 use super::key_changes::{ChangeKind, KeyChange, ReportedChanges};
 use super::key_labels::MemcachedMeta;
 use super::lock::LockedStripes;
+use super::open_misses::{MissReader, MissRule, OpenLoad, OpenMiss};
 use super::pieces::PIECE_LEN;
 use super::policy::Eviction;
 use super::record::{self, NewValue, PlacedValue, WriteTime};
 use super::store::Store;
-use super::stripe::{AccessContext, CacheEntry, Key, MissReader};
+use super::stripe::{AccessContext, CacheEntry, Key};
 use larder_base::cache_meta::CacheMeta;
 
 /// The stripes that a command has locked, with its database and context. Commands reach all keys through it.
@@ -210,8 +211,23 @@ impl<'a> LockedKeys<'a> {
 
     /// Tells them which command has just missed a key.
     pub fn note_reader(&mut self, key: Key<'_>, reader: MissReader) {
-        let (db, now_ms) = (self.db, self.context.now_ms);
-        self.held.stripe_mut(key.place.stripe()).watch_reader(db, key.place, reader, now_ms);
+        let db = self.db;
+        self.held.stripe_mut(key.place.stripe()).watch_reader(db, key.place, reader);
+    }
+
+    /// The open loads of a key that a rule follows.
+    #[inline]
+    pub fn open_miss(&mut self, key: Key<'_>) -> Option<&mut OpenMiss> {
+        let db = self.db;
+        self.held.stripe_mut(key.place.stripe()).open_misses.get(db, key.place).filter(|miss| miss.has_rule())
+    }
+
+    /// Records that a read under a rule has found no value, so that its client may load the key.
+    pub fn open_load(&mut self, key: Key<'_>, rule: MissRule, load: OpenLoad) -> &mut OpenMiss {
+        let db = self.db;
+        let miss = self.held.stripe_mut(key.place.stripe()).open_misses.get_or_new(db, key.place, load.since_ms);
+        miss.open(rule, load);
+        miss
     }
 
     /// Sets a key to a value and replaces whatever it held. `None` removes the expiry.

@@ -11,6 +11,7 @@ use super::lock::{LockedStripes, StripeCell, StripeGuard, StripeSet};
 use super::locked_keys::LockedKeys;
 use super::long_string::LongString;
 use super::memory_limit::MemoryLimit;
+use super::open_misses::{MissRule, OpenLoad};
 use super::pages::{self, Pool};
 use super::policy::Eviction;
 use super::policy::lfu::random;
@@ -383,6 +384,17 @@ impl Store {
                 stripe.remove_stale(db, key, context);
             }
         });
+    }
+
+    /// Like [`LockedKeys::open_load`], for a thread that must not wait for a slow command. The load is then left out.
+    pub fn try_open_load(&self, db: usize, key: Key<'_>, rule: MissRule, load: OpenLoad) {
+        const ATTEMPTS: usize = 1000;
+        for _ in 0..ATTEMPTS {
+            if let Some(mut stripe) = self.cells[key.place.stripe()].try_lock() {
+                return stripe.open_misses.get_or_new(self.database(db), key.place, load.since_ms).open(rule, load);
+            }
+            std::thread::yield_now();
+        }
     }
 
     /// Stores the replication offset of a write to a stripe. The caller holds its lock.

@@ -13,8 +13,9 @@ use super::key_activity::KeyActivity;
 use super::key_changes::{KeyChange, ReportedChanges};
 use super::key_count::CountedKeys;
 use super::line_allocator::LineAllocator;
-use super::load_times::{LoadTimes, RecentMisses};
+use super::load_times::LoadTimes;
 use super::long_string::LongString;
+use super::open_misses::{MissReader, OpenMisses};
 use super::pages::Pool;
 use super::pieces;
 use super::policy::{PolicyFamily, lfu, lru, steps_since};
@@ -30,8 +31,8 @@ use larder_types::object::Object;
 use larder_types::shared_vec::SharedBox;
 use larder_types::stream::ConsumerGroup;
 use local_expiry::LocalExpiries;
+pub use miss_watch::MissCause;
 use miss_watch::MissWatch;
-pub use miss_watch::{MissCause, MissReader};
 use prefetch::{EvictionHints, InsertHints};
 use snapshot::StripeSnapshot;
 use std::collections::BTreeSet;
@@ -148,7 +149,7 @@ pub struct Stripe {
     evicted_imports: BTreeSet<(usize, Box<[u8]>)>,
     insert_hints: InsertHints,
     miss_watch: MissWatch,
-    recent_misses: RecentMisses,
+    pub(super) open_misses: OpenMisses,
     pub(super) marks: Option<Arc<ChangeMarks>>,
     eviction_hints: EvictionHints,
 }
@@ -167,7 +168,7 @@ pub(super) const LOOKUP_FIELDS: Range<usize> = {
 /// The ranges of fields that an insert touches, besides those of a look-up.
 pub(super) const INSERT_FIELDS: [Range<usize>; 2] = [
     offset_of!(Stripe, db_bytes)..offset_of!(Stripe, arena),
-    offset_of!(Stripe, arena) + Arena::ALLOCATION_FIELDS..offset_of!(Stripe, recent_misses),
+    offset_of!(Stripe, arena) + Arena::ALLOCATION_FIELDS..offset_of!(Stripe, open_misses) + OpenMisses::HOT_BYTES,
 ];
 
 /// The fields that an eviction touches, besides those of an insert.
@@ -310,7 +311,7 @@ impl Stripe {
             snapshot: None,
             insert_hints: InsertHints::default(),
             miss_watch: MissWatch::default(),
-            recent_misses: RecentMisses::default(),
+            open_misses: OpenMisses::default(),
             marks: None,
             eviction_hints: EvictionHints::default(),
             load_times,
@@ -617,6 +618,8 @@ impl Stripe {
         self.arena.dictionaries.uncount_all();
         std::mem::swap(&mut empty.tenant_shares, &mut self.tenant_shares);
         std::mem::swap(&mut empty.discarded, &mut self.discarded);
+        // The loads that are running outlast a flush.
+        std::mem::swap(&mut empty.open_misses, &mut self.open_misses);
         std::mem::replace(self, empty)
     }
 

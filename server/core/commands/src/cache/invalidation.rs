@@ -137,7 +137,7 @@ impl<'a> EntryOptions<'a> {
     /// Writes the key under its rule, then adds the tags.
     pub fn write(self, cx: &mut Ctx<'_>, key: Key<'_>, value: &[u8], until: Option<u64>, mode: SetMode) {
         if mode != SetMode::Verified {
-            write::revoke_if_invalidated(cx, key, &self.tags);
+            purges::apply(cx, key, &self.tags);
         }
         string::set_with_rule(cx, key, value, (until, None), self.lifetime, mode);
         // A rule's own setting takes precedence.
@@ -199,7 +199,7 @@ fn tag(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     if replies_to_client(cx) {
         cx.engine.features.loader.iter().for_each(|loader| loader.tagged(cx, key, &tags));
         // The invalidation would have removed the value if it had come with its tags.
-        if new > 0 && write::is_tagged_too_late(cx, key, &tags) && cx.store.remove(key) {
+        if new > 0 && purges::is_tagged_too_late(cx, key, &tags) && cx.store.remove(key) {
             cx.event(EventClass::Generic, "del", key.bytes);
             cx.replicate(&[b"DEL", key.bytes]);
         }
@@ -304,6 +304,7 @@ fn clear(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         check_prefix(prefix).map_err(|error| ErrorReply::owned(format!("ERR {error}")))?;
     }
     cx.engine.recent_invalidations.record(InvalidationTarget::Prefix(prefix.into()));
+    larder_operations::loads::note_purge(cx.engine, prefix);
     cx.engine.hot_reads.forget_all();
     writes::invalidating(cx, Some(cx.session.db), KeyGroup::Prefix(prefix), plan);
     cx.engine.store.invalidate_prefix(cx.session.db, prefix, plan, cx.store.context());

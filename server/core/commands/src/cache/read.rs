@@ -1,28 +1,23 @@
 //! Reads under a rule: misses, leases, stale values and early refresh.
 
+use super::waits::{self, LeaseWait, WaitCycle, block_on_values, may_wait, wait_budget_ms};
 use super::write::with_lease;
-use super::{Args, BlockedOn, BlockingWait, Ctx, ErrorReply, Outcome, Reply, entry_state, freshness};
+use super::{Args, Ctx, ErrorReply, Outcome, Reply, entry_state, freshness, purges};
 use larder_base::cache_meta::CacheMeta;
 use larder_cluster::version::ProtocolVersion;
 use larder_engine::cache::Rules;
 use larder_engine::context::REPLIED;
 use larder_engine::peer_reply::{GRANTED, KEYS_LEASED, LEASED};
 use larder_engine::value_view::{ValueView, WholeString};
-use larder_operations::blocked_commands::BlockOnKeys;
 use larder_operations::key_events::EmitEvents;
 use larder_operations::loads::{self, admit_next_load};
 use larder_rules::early_refresh::is_too_early_to_refresh;
 use larder_rules::lease::Sharing;
-use larder_rules::{
-    EntryState, LeaseDecision, LeaseRequest, LoadLease, Rule, RulePolicy, StaleUse, StatedTimes, lease_wait,
-};
+use larder_rules::{EntryState, LeaseDecision, LeaseRequest, LoadLease, Rule, StaleUse, StatedTimes, lease_wait};
 use larder_store::{CacheEntry, Key, MissReader};
 use larder_types::hash::Hash;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::{Relaxed, SeqCst};
-
-/// The longest chain of clients that wait for each other in which a cycle is found.
-const WAIT_CHAIN_MAX: usize = 8;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// The most keys that one `MGET` waits for.
 const AWAITED_KEYS_MAX: usize = 128;
@@ -91,9 +86,11 @@ fn get_by_rule(cx: &mut Ctx<'_>, key: Key<'_>, view: &impl ValueView) -> Outcome
 fn reply_unless_due(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, view: &impl ValueView) -> Option<bool> {
     let takes_lease = rule.policy.lease && may_take_lease(cx);
     match entry_state::look_up(cx, key, rule, StatedTimes::default) {
-        EntryState::Fresh { .. } if takes_lease && is_hidden(cx, key) => return Some(false),
         EntryState::Fresh { is_due: true } if takes_lease => return Some(true),
         EntryState::Missing(_) if takes_lease => return Some(false),
+        EntryState::Missing(stale) if stale.while_loading && rule.policy.lease && may_refresh(cx) => {
+            return Some(false);
+        }
         EntryState::Absent => reply_absent(cx, key, rule),
         _ if cx.store.entry(key).is_none() => reply_without_lease(cx, key, view),
         _ => {
@@ -115,7 +112,7 @@ fn reply_absent(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule) {
 /// The rule of a key, if `MGET` gets its lease.
 fn rule_with_mget_leases(cx: &Ctx<'_>, key: Key<'_>) -> Option<Arc<Rule>> {
     let applies = |rule: &Arc<Rule>| rule.policy.lease_mget && !cx.engine.features.loads(cx.session.db, key.bytes);
-    cx.engine.rules.find(key.bytes).filter(applies).filter(|_| may_take_lease(cx))
+    if may_refresh(cx) { cx.engine.rules.find(key.bytes).filter(applies) } else { None }
 }
 
 /// Replies for the keys of an `MGET`. `reply_other` does it for those that have neither a loader nor `lease-mget`.
@@ -162,6 +159,7 @@ fn wait_for_many(cx: &mut Ctx<'_>, keys: &[Key<'_>]) -> Option<Outcome> {
         return None;
     }
     let mut awaited = Vec::new();
+    let mut cycle = WaitCycle::None;
     let mut wait = LeaseWait { retry_ms: u64::MAX, timeout_ms: 0 };
     for &key in keys {
         let Some(rule) = rule_with_mget_leases(cx, key) else { continue };
@@ -171,10 +169,15 @@ fn wait_for_many(cx: &mut Ctx<'_>, keys: &[Key<'_>]) -> Option<Outcome> {
         {
             continue;
         }
+        purges::apply(cx, key, &[]);
         let terms = lease_terms(cx, key, &rule, LeaseLookup { may_wait: true, ..LeaseLookup::WITHOUT_LEASE });
+        let (terms, key_cycle) = with_cycle(cx, key, terms);
         let client_id = cx.session.client.id;
         if let Some(Some(retry_ms)) = with_lease(cx, key, |lease, now_ms| lease.wait_ms(client_id, now_ms, &terms)) {
             rule.counts.waits.add(u64::from(cx.session.is_of_client()));
+            if key_cycle != WaitCycle::None {
+                cycle = key_cycle;
+            }
             wait.retry_ms = wait.retry_ms.min(retry_ms);
             wait.timeout_ms = wait.timeout_ms.max(wait_budget_ms(cx, &rule));
             awaited.push(key);
@@ -183,13 +186,14 @@ fn wait_for_many(cx: &mut Ctx<'_>, keys: &[Key<'_>]) -> Option<Outcome> {
             break;
         }
     }
-    match awaited.is_empty() {
-        true => None,
-        false if cx.session.is_forwarder() => {
-            Some(Err(ErrorReply::owned(format!("{KEYS_LEASED} {}", wait.timeout_ms))))
-        }
-        false => Some(block_on_values(cx, &awaited, wait)),
+    if awaited.is_empty() {
+        return None;
     }
+    if cx.session.is_forwarder() {
+        return Some(Err(ErrorReply::owned(format!("{KEYS_LEASED} {}", wait.timeout_ms))));
+    }
+    wait.retry_ms = waits::limit_for_pool(cx, cycle, wait.retry_ms);
+    (wait.retry_ms > 0).then(|| block_on_values(cx, &awaited, wait))
 }
 
 /// Replies for one key of an `MGET` as `GET` does, but without waiting. Returns `false`, without a reply, unless the key's
@@ -248,8 +252,13 @@ pub fn count_read(cx: &Ctx<'_>, key: Key<'_>, found: CacheMeta) {
 /// Whether the connection may be granted a lease or wait for one. Transactions, subscribers, replicas, the stream of
 /// a primary and clients that have stopped sending may not.
 pub(super) fn may_take_lease(cx: &Ctx<'_>) -> bool {
+    !cx.session.in_transaction() && may_refresh(cx)
+}
+
+/// Whether the connection may be granted the lease of a stale value, for which nobody waits. So may a transaction that only reads.
+fn may_refresh(cx: &Ctx<'_>) -> bool {
     let session = &cx.session;
-    !session.in_transaction()
+    session.atomic.is_none_or(|run| run.is_read_only)
         && !session.is_primary()
         && !session.is_subscriber()
         && !session.leases.has_input_ended
@@ -298,8 +307,9 @@ pub(super) fn request_lease(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, lookup:
         (&rule.policy, &rule.counts, cx.engine.clock.steady_ms(), lookup.is_refresh);
     // Changes that were made before must not end the lease.
     cx.store.notify_listener();
+    purges::apply(cx, key, &[]);
     let token = cx.engine.recent_invalidations.next_token();
-    let mut terms = lease_terms(cx, key, rule, lookup);
+    let (mut terms, cycle) = with_cycle(cx, key, lease_terms(cx, key, rule, lookup));
     if is_only_for_loads(cx, key, terms.stale)
         && with_lease(cx, key, |lease, now_ms| lease.has_lapsed(now_ms)) == Some(true)
     {
@@ -318,8 +328,18 @@ pub(super) fn request_lease(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, lookup:
     let (verdict, has_lapsed) = cx.engine.key_watchers.with_lease_or_new(stripe, db, key.bytes, steady, |lease| {
         lease.usual_ms = cx.engine.key_watchers.load_times.take(key.place.hash).or(lease.usual_ms);
         let failed_loads = lease.failed_loads();
-        (lease.request(client_id, steady, &terms), lease.failed_loads() > failed_loads)
+        let verdict = match lease.request(client_id, steady, &terms) {
+            LeaseDecision::Wait(wait_ms) if !lookup.by_token => match waits::limit_for_pool(cx, cycle, wait_ms) {
+                0 => lease.request(client_id, steady, &LeaseRequest { may_wait: false, ..terms }),
+                wait_ms => LeaseDecision::Wait(wait_ms),
+            },
+            verdict => verdict,
+        };
+        (verdict, lease.failed_loads() > failed_loads)
     });
+    if !lookup.by_token && matches!(verdict, LeaseDecision::Granted | LeaseDecision::Nil) {
+        purges::open_load(cx, key, rule, token, !lookup.may_load);
+    }
     if !matches!(verdict, LeaseDecision::Wait(_)) {
         cx.session.client.awaited_holder.store(0, Relaxed);
     }
@@ -332,22 +352,30 @@ pub(super) fn request_lease(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, lookup:
         counts.loads.finish(token);
         admit_next_load(cx.engine, rule);
     }
-    let outcome = LookupOutcome { verdict, token, has_stale: terms.stale.while_loading };
+    if verdict == LeaseDecision::Granted {
+        cx.session.client.add_lease(stripe, db, key.bytes);
+        if let Some(limit) = policy.circuit_breaker {
+            counts.breaker.record_attempt(limit, terms.back_off_ms, steady);
+        }
+    }
+    count_verdict(cx, rule, verdict, is_fresh);
+    LookupOutcome { verdict, token, has_stale: terms.stale.while_loading }
+}
+
+/// Counts the outcome of a lease request in the rule's statistics.
+fn count_verdict(cx: &Ctx<'_>, rule: &Rule, verdict: LeaseDecision, is_fresh: bool) {
+    let counts = &rule.counts;
     let count = match verdict {
         LeaseDecision::Granted => {
-            cx.session.client.add_lease(stripe, db, key.bytes);
-            if let Some(limit) = policy.circuit_breaker {
-                counts.breaker.record_attempt(limit, terms.back_off_ms, steady);
-            }
             if is_fresh {
                 counts.early_refreshes.add(1);
             }
             &counts.leases_granted
         }
-        LeaseDecision::Stale if is_fresh => return outcome,
+        LeaseDecision::Stale if is_fresh => return,
         LeaseDecision::Stale => &counts.stale,
         // A request that is repeated for its client is not counted again.
-        LeaseDecision::Wait(_) | LeaseDecision::WaitForOtherLoad(_) if !cx.session.is_of_client() => return outcome,
+        LeaseDecision::Wait(_) | LeaseDecision::WaitForOtherLoad(_) if !cx.session.is_of_client() => return,
         LeaseDecision::Wait(_) => &counts.waits,
         LeaseDecision::WaitForOtherLoad(_) => {
             counts.waits.add(1);
@@ -356,7 +384,6 @@ pub(super) fn request_lease(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, lookup:
         LeaseDecision::Nil => &counts.misses,
     };
     count.add(1);
-    outcome
 }
 
 /// Requests the lease of a key for a client that handles leases itself. Returns its token, or `None` if another client
@@ -390,41 +417,40 @@ fn record_failed_load(rule: &Rule, steady: u64) {
 fn lease_terms(cx: &Ctx<'_>, key: Key<'_>, rule: &Rule, lookup: LeaseLookup) -> LeaseRequest {
     let policy = &rule.policy;
     let stale = if lookup.is_refresh { StaleUse::ALWAYS } else { entry_state::stale_use(cx, key, policy) };
-    let waits_here = lookup.may_wait && !lookup.by_token && !stale.while_loading && !cx.session.is_forwarder();
-    // Times and limits that the user has set are kept.
-    let may_be_abandoned = is_only_for_loads(cx, key, stale)
-        && policy.lease_time == RulePolicy::default().lease_time
-        && policy.origin_concurrency.is_none();
     LeaseRequest {
         token: 0,
         by_token: lookup.by_token,
         lease_ms: lookup.load_ms_max.unwrap_or(policy.lease_time.as_millis() as u64),
         back_off_ms: policy.back_off.as_millis() as u64,
-        rule_id: Arc::as_ptr(&rule.counts).addr(),
+        rule_id: rule.counts.id(),
         wait_ms: lease_wait(policy).as_millis() as u64,
-        is_gradual: policy.releases_gradually() || waits_here && closes_cycle(cx, key),
+        is_gradual: policy.releases_gradually(),
         may_wait: lookup.may_wait,
         sharing: sharing(cx, policy.lease_blocking),
-        silence_ms_max: if may_be_abandoned { rule.counts.silence_ms_max() } else { u64::MAX },
         stale,
         may_load: lookup.may_load,
         is_busy: false,
     }
 }
 
-/// Who uses the client's connection. `is_declared` tells that the rule is meant for shared ones.
-pub(super) fn sharing(cx: &Ctx<'_>, is_declared: bool) -> Sharing {
-    match () {
-        () if cx.session.is_forwarder() => Sharing::Forwarded,
-        () if cx.session.leases.is_shared || is_declared => Sharing::Shared,
-        () => Sharing::Exclusive,
+/// Finds out whether a wait on this node would close a cycle. Clients that wait for each other are released gradually under any rule.
+fn with_cycle(cx: &Ctx<'_>, key: Key<'_>, terms: LeaseRequest) -> (LeaseRequest, WaitCycle) {
+    if !terms.may_wait || terms.by_token || terms.stale.while_loading || cx.session.is_forwarder() {
+        return (terms, WaitCycle::None);
     }
+    let cycle = waits::find_cycle(cx, key);
+    (LeaseRequest { is_gradual: terms.is_gradual || cycle == WaitCycle::ThroughOthers, ..terms }, cycle)
 }
 
-/// Whether a value is probably outdated, and counts as missing. A client that watches keys is about to build on it.
-fn is_hidden(cx: &Ctx<'_>, key: Key<'_>) -> bool {
-    cx.session.watched.is_empty()
-        && with_lease(cx, key, |lease, _| lease.hides_value_from(cx.session.client.id)) == Some(true)
+/// Who uses the client's connection. `is_declared` tells that the rule is meant for shared ones.
+fn sharing(cx: &Ctx<'_>, is_declared: bool) -> Sharing {
+    if cx.session.is_forwarder() {
+        Sharing::Forwarded
+    } else if cx.session.leases.is_shared || is_declared {
+        Sharing::Shared
+    } else {
+        Sharing::Exclusive
+    }
 }
 
 /// Whether the key has a value past its TTL that may only be served while a client loads the next.
@@ -432,26 +458,18 @@ fn is_only_for_loads(cx: &Ctx<'_>, key: Key<'_>, stale: StaleUse) -> bool {
     stale.while_loading && !stale.if_error && cx.store.entry(key).is_none()
 }
 
-/// Notes that the client is about to wait for the holder of a key's lease. Returns whether that one waits for the client,
-/// directly or through others. Unless callers share these connections, none of them will set its key.
-fn closes_cycle(cx: &Ctx<'_>, key: Key<'_>) -> bool {
-    let client = &cx.session.client;
-    let holder = with_lease(cx, key, |lease, _| lease.holder()).flatten().filter(|holder| *holder != client.id);
-    client.awaited_holder.store(holder.unwrap_or(0), SeqCst);
-    let awaited_by = |id: &u64| Some(cx.engine.clients.get(*id)?.awaited_holder.load(SeqCst));
-    std::iter::successors(holder, awaited_by).take(WAIT_CHAIN_MAX).any(|id| id == client.id)
-}
-
 /// `CLUSTER MISSED key`: another node has ended a client's wait for the key with nil.
 pub fn count_nil_of_node(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let key = args.key()?;
     if let Some(rule) = cx.engine.rules.find(key.bytes).filter(|rule| rule.policy.lease) {
+        purges::apply(cx, key, &[]);
         let terms = lease_terms(cx, key, &rule, LeaseLookup { may_load: true, ..LeaseLookup::WITHOUT_LEASE });
         let terms = LeaseRequest { token: cx.engine.recent_invalidations.next_token(), ..terms };
         let now_ms = cx.engine.clock.steady_ms();
         cx.store.report_changes(key);
         let count = |lease: &mut LoadLease| lease.count_nil(cx.session.client.id, now_ms, &terms);
         cx.engine.key_watchers.with_lease_or_new(key.place.stripe(), cx.store.db(), key.bytes, now_ms, count);
+        purges::open_load(cx, key, &rule, terms.token, false);
         rule.counts.misses.add(1);
     }
     cx.reply.ok();
@@ -504,7 +522,7 @@ fn get_or_lease(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, is_fresh: bool, vie
             }
             return block_on_values(cx, &[key], LeaseWait { retry_ms, timeout_ms: wait_budget_ms(cx, rule) });
         }
-        LeaseDecision::Granted | LeaseDecision::Nil if cx.session.is_forwarder() => {
+        LeaseDecision::Granted | LeaseDecision::Nil if cx.session.is_forwarder() && !cx.session.in_transaction() => {
             cx.event_miss(key);
             cx.reply.error(&ErrorReply::owned(format!("{GRANTED} {token}")));
         }
@@ -514,48 +532,6 @@ fn get_or_lease(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, is_fresh: bool, vie
         }
     }
     REPLIED
-}
-
-/// When a waiting read asks its leases again, and when it stops waiting.
-#[derive(Clone, Copy)]
-struct LeaseWait {
-    retry_ms: u64,
-    timeout_ms: u64,
-}
-
-fn block_on_values(cx: &mut Ctx<'_>, keys: &[Key<'_>], wait: LeaseWait) -> Outcome {
-    cx.block_on_keys(BlockingWait {
-        retry_ms: Some(wait.retry_ms),
-        keys,
-        blocked_on: BlockedOn::Value,
-        timeout_ms: Some(wait.timeout_ms),
-        timeout_reply: Reply::null,
-        words: None,
-    })
-}
-
-/// What the connection's earlier waits have left of the rule's `lease-wait`.
-fn wait_budget_ms(cx: &Ctx<'_>, rule: &Rule) -> u64 {
-    let spent_ms =
-        cx.session.leases.waiting_since_ms.map_or(0, |since| cx.engine.clock.steady_ms().saturating_sub(since));
-    (lease_wait(&rule.policy).as_millis() as u64).saturating_sub(spent_ms)
-}
-
-/// Whether a read may wait for a lease. A forwarding node decides that itself for its clients.
-fn may_wait(cx: &Ctx<'_>, key: Key<'_>, rule: &Rule) -> bool {
-    let session = &cx.session;
-    let delays_nothing = || session.may_wait_for(key.place.hash) && is_last_or_repeated(cx, key);
-    session.is_forwarder()
-        || session.leases.may_await && wait_budget_ms(cx, rule) > 0 && (rule.policy.lease_blocking || delays_nothing())
-}
-
-/// Whether nothing has arrived behind the request, or something that probably names the same key. A wait then is worth
-/// its cost. The connection looks closely at what has arrived, and ends the wait if it would delay anything else.
-fn is_last_or_repeated(cx: &Ctx<'_>, key: Key<'_>) -> bool {
-    /// The bytes before the first key in a request with a short name.
-    const HEADERS_MAX: usize = 40;
-    let behind = cx.words.behind();
-    behind.is_empty() || (0..HEADERS_MAX.min(behind.len())).any(|at| behind[at..].starts_with(key.bytes))
 }
 
 /// Which value of a key to reply with.

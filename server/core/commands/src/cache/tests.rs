@@ -10,6 +10,7 @@ mod explicit_leases;
 mod fills;
 mod interplay;
 mod negative_entries;
+mod purges;
 
 /// When the tests start, in milliseconds since 1970.
 const START: u64 = 1_700_000_000_000;
@@ -302,6 +303,7 @@ fn a_stale_value_is_there_where_nobody_can_load_it() {
     let mut other = test.client.connect();
     test.client.check("SET hot:1 v EX 60", "+OK");
     test.pass(10_000);
+    other.check("WATCH hot:1", "+OK");
     other.check("MULTI", "+OK");
     other.check("GET hot:1", "+QUEUED");
     other.check("EXEC", "*1 $1 v");

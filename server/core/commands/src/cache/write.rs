@@ -1,14 +1,13 @@
 //! How long written values are kept under a rule: TTL jitter, negative TTLs and stale times.
 
-use super::{Ctx, ErrorReply, Intent, KeyOperation, writes};
+use super::{Ctx, ErrorReply, Intent, KeyOperation, purges, writes};
 use larder_base::cache_meta::CacheMeta;
 use larder_base::stamp::Version;
 use larder_engine::key_watchers;
 use larder_operations::loads;
 use larder_rules::key_uses::KeyUse;
-use larder_rules::lease::{DOUBTFUL_TTL_MS, ShortenedTtl};
-use larder_rules::{LeasedWrite, LoadLease, Rule, RulePolicy};
-use larder_store::{CacheEntry, Key, NewValue, WriteTime};
+use larder_rules::{LoadLease, Rule, RulePolicy};
+use larder_store::{Key, NewValue, OpenMiss, WriteTime};
 
 /// How a value that is about to be written is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,6 +86,17 @@ impl<'a> WrittenValue<'a> {
     }
 }
 
+/// What a write of a value means for the lease of its key.
+#[derive(Clone, Copy)]
+struct LeasedWrite {
+    /// How long the load took, if the lease was held.
+    took_ms: Option<u64>,
+    /// Whether a client has got nil for the key since it was last purged, and may have loaded this value.
+    is_fill: bool,
+    /// Whether any client has got nil for it.
+    answers_nil: bool,
+}
+
 /// Applies the key's rule to a value that is to expire at `until`. Values from a primary have already been through its
 /// rules.
 #[inline]
@@ -106,13 +116,32 @@ pub fn retention_of(
 
 /// Sets the expiry of an existing key, as its rule says. Returns the resulting time.
 pub fn set_expiry(cx: &mut Ctx<'_>, key: Key<'_>, until: u64, spec: ExpirySpec) -> u64 {
-    // Plain writes under the rule store their time. Other strings are counters or locks.
-    let is_exempt = |entry: CacheEntry<'_>| entry.object().is_none() && entry.write_time().is_none();
-    let is_exempt = cx.engine.rules.has_any() && cx.store.entry(key).is_some_and(is_exempt);
+    let is_exempt = cx.engine.rules.has_any() && is_counter_or_lock(cx, key);
     let retention = retention_of(cx, key, None, Some(until), if is_exempt { ExpirySpec::Conditional } else { spec });
     cx.store.set_expiry(key, retention.expiry_ms);
     retention.apply(cx, key);
     retention.expiry_ms.unwrap_or(until)
+}
+
+/// Whether an existing key has to keep the TTL that it is given.
+fn is_counter_or_lock(cx: &Ctx<'_>, key: Key<'_>) -> bool {
+    let Some(entry) = cx.store.entry(key) else { return false };
+    if entry.object().is_none() {
+        // Plain writes under a rule store their time.
+        return entry.write_time().is_none();
+    }
+    // Libraries build locks, semaphores and rate limiters from collections and scripts, and count on their TTLs.
+    cx.session.in_script() || cx.session.leases.last_counter == key.place.hash
+}
+
+/// Notes that a collection is incremented, so that a rule leaves its next TTL alone.
+#[inline]
+pub fn note_counter(cx: &mut Ctx<'_>, key: Key<'_>) {
+    cx.store.note_other_use(key);
+    if cx.engine.rules.has_any() {
+        cx.session.leases.last_counter = key.place.hash;
+        warn_of_counter(cx, key);
+    }
 }
 
 /// Removes the expiry of an existing key, and returns whether it has. A negative entry keeps its own, since it would
@@ -136,7 +165,7 @@ fn retention_by_rule(
 ) -> Retention {
     // A value that has already expired is a deletion.
     let is_stored = until.is_none_or(|until| until > cx.now_ms());
-    let leased = value.filter(|_| is_stored).and_then(|value| write_under_lease(cx, key, value.is_verified));
+    let leased = if is_stored && value.is_some() { write_under_lease(cx, key) } else { None };
     let value = value.map(|value| value.bytes);
     let retention =
         cx.engine.rules.with_rule(key.bytes, |rule| apply_rule(rule, cx, key, (value, leased), until, spec));
@@ -165,8 +194,8 @@ fn apply_rule(
         };
     }
     let took_ms = leased.and_then(|leased| leased.took_ms);
-    if let Some(took_ms) = took_ms {
-        rule.counts.record_fill(took_ms);
+    if took_ms.is_some() {
+        rule.counts.breaker.record_success();
     }
     if (policy.lease || policy.ttl_jitter > 0) && KeyUse::is_session_name(key.bytes) {
         warn_of(rule, KeyUse::Session);
@@ -177,8 +206,6 @@ fn apply_rule(
         rule.counts.loaded.add(1);
         rule.counts.load_ms.add(took);
     }
-    let keeps_ttl = || spec == ExpirySpec::Absolute && cx.store.entry(key).is_some_and(|entry| entry.expiry() == until);
-    let is_doubtful = policy.shorten_doubtful && leased.is_some_and(|leased| leased.is_doubtful) && !keeps_ttl();
     // A marker is no lock. Django's `get_or_set` writes it with `NX`.
     if spec == ExpirySpec::Conditional && !is_marker {
         let is_new = value.is_some() && policy.lease && cx.store.entry(key).is_none();
@@ -188,19 +215,13 @@ fn apply_rule(
         } else if is_fill && (policy.ttl_jitter > 0 || policy.soft_ttl.is_some() || policy.early_refresh > 0.0) {
             warn_of(rule, KeyUse::ConditionalFill);
         }
-        let grace_ms = if is_fill && !is_doubtful { policy.grace_ms(0) } else { 0 };
+        let grace_ms = if is_fill && leased.is_some_and(|leased| leased.is_fill) { policy.grace_ms(0) } else { 0 };
         return Retention { meta: CacheMeta::new(grace_ms, 0), ..Retention::without_rule(until) };
     }
     let negative_until = policy.negative_ttl.filter(|_| is_marker).map(|ttl| now + millis(ttl));
-    if is_doubtful && let Some(requested_ms) = until.into_iter().chain(negative_until).min() {
-        rule.counts.doubtful.add(1);
-        let expiry_ms = requested_ms.min(now + DOUBTFUL_TTL_MS);
-        with_lease(cx, key, |lease, _| lease.set_shortened(ShortenedTtl { expiry_ms, requested_ms }));
-        // With a load time as long as its TTL, no read of the value is a plain hit. So each one asks the lease.
-        let meta = if is_marker { CacheMeta::negative() } else { CacheMeta::new(0, DOUBTFUL_TTL_MS) };
-        return Retention { meta, ..Retention::without_rule(Some(expiry_ms)) };
-    }
-    let is_relative = spec == ExpirySpec::Relative;
+    // A script that reads and then writes may be taking a lock.
+    let is_relative =
+        spec == ExpirySpec::Relative && !cx.session.atomic.is_some_and(|run| run.is_script && run.is_conditional);
     let expiry_ms = until.map(|until| if is_relative { add_jitter(until, now, policy) } else { until });
     if expiry_ms != until {
         rule.counts.ttls_shortened.add(1);
@@ -237,30 +258,37 @@ fn warn_of(rule: &Rule, seen: KeyUse) {
     }
 }
 
-/// Takes back what a rule has done to a value that has just been incremented. Returns its expiry if that has changed, which
-/// the caller replicates.
+/// Warns of a counter if the key's rule is for cached data. Returns whether it is.
+fn warn_of_counter(cx: &Ctx<'_>, key: Key<'_>) -> bool {
+    let warn = |rule: &Rule| (rule.policy.lease || rule.policy.ttl_jitter > 0).then(|| warn_of(rule, KeyUse::Counter));
+    cx.engine.rules.with_rule(key.bytes, |rule| warn(rule)).flatten().is_some()
+}
+
+/// Takes back what a rule has done to a value that has just been incremented.
 #[inline]
-pub fn exempt_counter(cx: &mut Ctx<'_>, key: Key<'_>) -> Option<u64> {
+pub fn exempt_counter(cx: &mut Ctx<'_>, key: Key<'_>) {
     cx.store.note_other_use(key);
-    if cx.engine.rules.has_any() { exempt_counter_from_rule(cx, key) } else { None }
+    if cx.engine.rules.has_any() {
+        exempt_counter_from_rule(cx, key);
+    }
 }
 
 #[inline(never)]
-fn exempt_counter_from_rule(cx: &mut Ctx<'_>, key: Key<'_>) -> Option<u64> {
-    let warn = |rule: &Rule| (rule.policy.lease || rule.policy.ttl_jitter > 0).then(|| warn_of(rule, KeyUse::Counter));
-    cx.engine.rules.with_rule(key.bytes, |rule| warn(rule))??;
-    cx.store.clear_write_time(key);
-    let (expiry, meta) = cx.store.entry(key).map(|entry| (entry.expiry(), entry.cache_meta()))?;
-    let shortened = with_lease(cx, key, |lease, _| lease.note_counter()).flatten();
-    // The increment may have found the value expired.
-    let applies = |ttl: &ShortenedTtl| {
-        expiry.map_or((ttl.expiry_ms..ttl.requested_ms).contains(&cx.now_ms()), |expiry| expiry == ttl.expiry_ms)
-    };
-    let requested = shortened.filter(applies).map(|ttl| ttl.requested_ms);
-    if requested.is_some() || meta != CacheMeta::default() {
-        cx.store.set_expiry(key, requested.or(expiry));
+fn exempt_counter_from_rule(cx: &mut Ctx<'_>, key: Key<'_>) {
+    if !warn_of_counter(cx, key) {
+        return;
     }
-    requested
+    cx.store.clear_write_time(key);
+    // Its nils were no loads.
+    if with_lease(cx, key, |lease, _| lease.forget_nils()).is_some()
+        && let Some(miss) = cx.store.open_miss(key)
+    {
+        *miss = OpenMiss::default();
+    }
+    let cached = cx.store.entry(key).filter(|entry| entry.cache_meta() != CacheMeta::default());
+    if let Some(expiry) = cached.map(|entry| entry.expiry()) {
+        cx.store.set_expiry(key, expiry);
+    }
 }
 
 /// Runs a closure with the lease of a key and the time, if there is a lease.
@@ -275,71 +303,54 @@ pub(super) fn with_lease<R>(cx: &Ctx<'_>, key: Key<'_>, run: impl FnOnce(&mut Lo
 /// Tells the lease of a key that a write with `NX` has found a value. If its client was asked to replace that value, it has
 /// no way to, so the value stays fresh until its TTL ends.
 pub fn note_refused_fill(cx: &mut Ctx<'_>, key: Key<'_>) {
+    purges::apply(cx, key, &[]);
+    let ends_load = has_open_loads(cx, key);
     cx.store.note_refused_write(key);
-    if !cx.store.reports_changes(key) {
+    if !ends_load {
         return;
     }
-    cx.store.notify_listener();
-    if let Some((token, true)) =
-        with_lease(cx, key, |lease, now_ms| (lease.token(), lease.write_refused(cx.session.client.id, now_ms)))
-    {
+    if let Some((token, true)) = with_lease(cx, key, |lease, _| (lease.token(), lease.end(false))) {
         cx.store.clear_write_time(key);
         token.iter().for_each(|token| loads::end(cx.engine, key.bytes, *token));
         key_watchers::mark_ready(key.place.stripe(), cx.store.db(), key.bytes);
     }
 }
 
+/// Whether an ordinary client has got nil for a key, and may be about to write it.
+fn has_open_loads(cx: &mut Ctx<'_>, key: Key<'_>) -> bool {
+    let now_ms = cx.now_ms();
+    cx.store.open_miss(key).is_some_and(|miss| miss.has_loads(now_ms))
+}
+
 /// Whether a write answers a nil that a rule has given.
 pub fn answers_lease(cx: &mut Ctx<'_>, key: Key<'_>) -> bool {
-    if !cx.store.reports_changes(key) || cx.session.is_primary() {
+    if !cx.store.reports_changes(key) || cx.session.is_primary() || !has_open_loads(cx, key) {
         return false;
     }
     // An earlier command of a transaction may have written the key.
     cx.store.notify_listener();
     let is_missing = cx.store.peek(key).is_none();
-    let answers = if is_missing { LoadLease::has_open_loads } else { LoadLease::awaits_write };
-    with_lease(cx, key, |lease, now_ms| answers(lease, now_ms)) == Some(true)
+    with_lease(cx, key, |lease, _| is_missing || lease.has_begun()) == Some(true)
 }
 
 /// Tells the lease of a key about a write.
-fn write_under_lease(cx: &mut Ctx<'_>, key: Key<'_>, is_verified: bool) -> Option<LeasedWrite> {
+fn write_under_lease(cx: &mut Ctx<'_>, key: Key<'_>) -> Option<LeasedWrite> {
     if !cx.store.reports_changes(key) || cx.session.is_primary() {
         return None;
     }
-    // An earlier command of a transaction may have deleted the key. A look-up finds out whether its tag was invalidated.
-    cx.store.peek(key);
     cx.store.notify_listener();
-    if !is_verified {
-        cx.session.leases.last_load = revoke_if_invalidated(cx, key, &[]).map(|token| (key.place.hash, token));
-    }
+    let now_ms = cx.now_ms();
+    let (loads, is_in_doubt) =
+        cx.store.open_miss(key).map_or((0, false), |miss| (miss.load_count(now_ms), miss.is_in_doubt(now_ms)));
     with_lease(cx, key, |lease, now_ms| {
-        let write = lease.write(cx.session.client.id, super::read::sharing(cx, false), now_ms, is_verified);
+        if loads <= 1 && !is_in_doubt {
+            lease.forget_nils();
+        }
+        let took_ms = lease.write(now_ms);
         lease.usual_ms.inspect(|took_ms| cx.engine.key_watchers.load_times.record(key.place.hash, *took_ms));
-        write
+        let answers_nil = lease.has_begun() || loads > 0;
+        LeasedWrite { took_ms, is_fill: answers_nil && !is_in_doubt, answers_nil }
     })
-}
-
-/// Ends the lease of a key if its prefix or one of these tags was invalidated after a client got nil. Otherwise returns
-/// the token of the oldest nil, if there is one.
-pub(super) fn revoke_if_invalidated(cx: &Ctx<'_>, key: Key<'_>, tags: &[&[u8]]) -> Option<u64> {
-    if !cx.store.reports_changes(key) {
-        return None;
-    }
-    let (engine, stripe, db) = (cx.engine, key.place.stripe(), cx.store.db());
-    let token = engine.key_watchers.with_lease(stripe, db, key.bytes, |lease| lease.oldest_open_token()).flatten()?;
-    if !engine.recent_invalidations.may_be_invalid(token, key.bytes, tags) {
-        return Some(token);
-    }
-    if let Some(token) = engine.key_watchers.revoke_lease(stripe, db, key.bytes) {
-        loads::end(engine, key.bytes, token);
-    }
-    None
-}
-
-/// Whether the connection has just loaded a key, and one of these tags was invalidated after it got nil.
-pub(super) fn is_tagged_too_late(cx: &mut Ctx<'_>, key: Key<'_>, tags: &[&[u8]]) -> bool {
-    let load = cx.session.leases.last_load.take_if(|(hash, _)| *hash == key.place.hash);
-    load.is_some_and(|(_, token)| cx.engine.recent_invalidations.may_be_invalid(token, key.bytes, tags))
 }
 
 /// Deletes what is left of a key that a command finds missing and would have deleted: its stale value, its negative entry

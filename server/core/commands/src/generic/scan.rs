@@ -5,6 +5,7 @@ use crate::scan::{self as shared, ScanOptions};
 use crate::*;
 use larder_base::glob;
 use larder_engine::row::{FanOut, ReplyMerge};
+use larder_operations::loads;
 use larder_store::{AccessContext, CacheEntry};
 
 pub const SCAN: Command = Command {
@@ -38,6 +39,12 @@ fn scan(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         }
         wanted = Some(args.word()?);
     }
+    // Loads that begin later read what was changed before the scan.
+    if let Some(pattern) = step.pattern
+        && cursor == 0
+    {
+        outdate_loads(cx, pattern);
+    }
     let is_listed = listed_keys(cx);
     let Ctx { engine: node, reply, session, store, .. } = cx;
     let start = reply.out.len();
@@ -70,8 +77,10 @@ pub const KEYS: Command = Command {
 };
 
 fn keys(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    let pattern = args.word()?;
+    outdate_loads(cx, pattern);
     // `*` also matches the empty key, unlike the pattern matcher.
-    let pattern = Some(args.word()?).filter(|pattern| *pattern != b"*");
+    let pattern = Some(pattern).filter(|pattern| *pattern != b"*");
     let is_listed = listed_keys(cx);
     let Ctx { engine: node, reply, session, store, .. } = cx;
     let start = reply.out.len();
@@ -89,6 +98,14 @@ fn keys(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     stale.remove(node, session.db);
     reply.insert_at(start, |reply| reply.array(found));
     REPLIED
+}
+
+/// Clients delete by pattern with `SCAN` or `KEYS`, and then `DEL`. A key that is being loaded is not listed, and its old value would
+/// arrive after the deletions.
+fn outdate_loads(cx: &Ctx<'_>, pattern: &[u8]) {
+    let db = cx.store.db();
+    let prefix = pattern.split(|byte| b"*?[\\".contains(byte)).next().unwrap_or_default();
+    loads::outdate(cx.engine, prefix, |of, key| of == db && glob::matches(pattern, key, false));
 }
 
 /// Which keys a command lists. A script would fail on those of a slot that has not arrived yet, or has just left.

@@ -29,6 +29,7 @@ fn hincrby(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let cleared = remove_expired_field(&mut hash, field, now);
     hash.set(field, Digits::new().format(sum).as_bytes(), ExpiryUpdate::Keep, &limits);
     drop(hash);
+    cache::note_counter(cx, key);
     cx.event(EventClass::Hash, "hincrby", key.bytes);
     if cleared {
         replicate_deleted_fields(cx, key, &[field], false);
@@ -66,6 +67,7 @@ fn hincrbyfloat(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     remove_expired_field(&mut hash, field, now);
     hash.set(field, &text, ExpiryUpdate::Keep, &limits);
     drop(hash);
+    cache::note_counter(cx, key);
     cx.event(EventClass::Hash, "hincrbyfloat", key.bytes);
     // A replica's floating-point library may round the last digit differently, so the result is replicated.
     cx.replicate(&[b"HSET", key.bytes, field, &text]);

@@ -92,6 +92,9 @@ impl<'a> Assignment<'a> {
         if is_negative == Some(true) && !cx.session.is_primary() {
             return string::set_with_rule(cx, key, text, (None, None), ExpiryOption::Unspecified, SetMode::Cached);
         }
+        if cache::discard_outdated(cx, key, WrittenValue::of_client(text), None, spec == ExpirySpec::Conditional) {
+            return;
+        }
         let is_replaced = content == KeyContent::CachedRow || cx.store.stale_entry(key).is_some();
         let kept = cx.store.entry(key).filter(|entry| !entry.cache_meta().is_negative()).and_then(CacheEntry::expiry);
         let retention = cache::retention_of(cx, key, Some(WrittenValue::of_client(text)), kept, spec);

@@ -151,12 +151,12 @@ fn a_stale_document_is_served_during_its_refresh() {
 }
 
 #[test]
-fn a_document_without_a_ttl_gets_none_after_a_deletion_during_its_load() {
+fn a_document_does_not_stay_after_a_deletion_during_its_load() {
     let mut loader = with_rule("lease on");
     loader.check("JSON.GET hot:1", "$-1");
     loader.connect().check("JSON.DEL hot:1", ":0");
     loader.check("JSON.SET hot:1 $ [1]", "+OK");
-    loader.check("TTL hot:1", ":-1");
+    loader.check("TTL hot:1", ":-2");
 }
 
 #[test]

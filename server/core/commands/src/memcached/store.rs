@@ -239,6 +239,9 @@ fn try_store(cx: &mut Ctx<'_>, key: Key<'_>, value: &[u8], options: &StoreOption
     if is_add && !cache::answers_lease(cx, key) {
         writes::admit(cx, Intent::Create(key))?;
     }
+    if is_add && cache::yields_to_later_load(cx, key) {
+        return Ok(StoreResult::NotStored);
+    }
     let mut is_outdated = false;
     let is_refused = match options.mode {
         StoreMode::Add => exists,
@@ -482,6 +485,7 @@ fn add(
     delta: u64,
     is_increment: bool,
 ) -> Result<Result<u64, CounterError>, ErrorReply> {
+    cache::restore_counter(cx, key);
     let Some(entry) = string::peek(&mut cx.store, key)? else {
         count(cx, if is_increment { MemcachedEvent::IncrMiss } else { MemcachedEvent::DecrMiss });
         return Ok(Err(CounterError::Missing));
@@ -497,8 +501,6 @@ fn add(
     cx.store.rewrite(key, NewValue::Set(text), expiry);
     cx.event(EventClass::String, "incrby", key.bytes);
     string::replicate_rewrite(cx, key, text, &[b"KEEPTTL"]);
-    if let Some(until) = cache::exempt_counter(cx, key) {
-        cx.replicate_expiry(key, until);
-    }
+    cache::exempt_counter(cx, key);
     Ok(Ok(sum))
 }

@@ -63,10 +63,7 @@ fn add(cx: &mut Ctx<'_>, key: Key<'_>, increment: i64) -> Outcome {
         Some(sum) => sum,
         None => add_and_rewrite(cx, key, increment)?,
     };
-    if let Some(until) = cache::exempt_counter(cx, key) {
-        cx.replicate_as_is();
-        cx.replicate_expiry(key, until);
-    }
+    cache::exempt_counter(cx, key);
     cx.event(EventClass::String, "incrby", key.bytes);
     cx.reply.int(sum);
     REPLIED
@@ -75,6 +72,9 @@ fn add(cx: &mut Ctx<'_>, key: Key<'_>, increment: i64) -> Outcome {
 /// Adds an increment where the integer cannot be changed in place: the key is missing, the new integer needs another
 /// size, or the value is text.
 fn add_and_rewrite(cx: &mut Ctx<'_>, key: Key<'_>, increment: i64) -> Result<i64, ErrorReply> {
+    if cache::restore_counter(cx, key) {
+        cx.replicate_as_is();
+    }
     let (old, expiry) = match peek(&mut cx.store, key)? {
         Some(entry) => (integer(entry.value())?, entry.expiry()),
         None => (0, None),
@@ -107,6 +107,7 @@ pub const INCRBYFLOAT: Command = Command {
 fn incrbyfloat(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let key = args.key()?;
     let increment = args.word()?;
+    cache::restore_counter(cx, key);
     let (old, expiry) = match peek(&mut cx.store, key)? {
         Some(entry) => (number(value_bytes(entry.value(), &mut ValueBuffer::default()))?, entry.expiry()),
         None => (number(b"0")?, None),
@@ -119,9 +120,7 @@ fn incrbyfloat(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     cx.event(EventClass::String, "incrbyfloat", key.bytes);
     // A replica's floating-point library may round the last digit differently, so the result is replicated.
     replicate_rewrite(cx, key, &text, &[b"KEEPTTL"]);
-    if let Some(until) = cache::exempt_counter(cx, key) {
-        cx.replicate_expiry(key, until);
-    }
+    cache::exempt_counter(cx, key);
     cx.reply.bulk(&text);
     REPLIED
 }

@@ -35,6 +35,7 @@ fn increx(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         return Err(ErrorReply::text("ERR ENX flag requires an expiration"));
     }
     let until = options.expiry.deadline(cx.now_ms(), cx.command)?;
+    cache::restore_counter(cx, key);
     let entry = peek(&mut cx.store, key)?;
     let before = entry.and_then(|entry| entry.expiry());
     let result = increment.apply(entry, options.saturates)?;
@@ -59,9 +60,7 @@ fn increx(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         Number::Float(_) => (NewValue::Verbatim(&text), "incrbyfloat"),
     };
     cx.store.rewrite(key, value, before);
-    if let Some(until) = cache::exempt_counter(cx, key) {
-        cx.replicate_expiry(key, until);
-    }
+    cache::exempt_counter(cx, key);
     cx.event(EventClass::String, event, key.bytes);
     match (until, options.expiry) {
         (Some(until), _) => {

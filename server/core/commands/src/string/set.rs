@@ -136,6 +136,10 @@ fn set(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     } else if options.comparison.is_some() {
         writes::admit(cx, Intent::Operation(key, KeyOperation::Lock))?;
     }
+    if is_if_missing && !options.get && cache::yields_to_later_load(cx, key) {
+        cx.reply.null();
+        return REPLIED;
+    }
     let (old, is_allowed) = read_old_value(cx, key, &options)?;
     if !is_allowed {
         if is_if_missing {
@@ -215,13 +219,13 @@ pub(super) fn set_without_expiry_event(
 ) -> Option<u64> {
     let requested = if matches!(expiry, ExpiryOption::Keep) { before } else { until };
     let spec = if mode == SetMode::Conditional { ExpirySpec::Conditional } else { expiry.spec() };
-    let mut kept = cache::retention_of(
-        cx,
-        key,
-        Some(WrittenValue { bytes: value, is_verified: mode == SetMode::Verified }),
-        requested,
-        spec,
-    );
+    let written = WrittenValue { bytes: value, is_verified: mode == SetMode::Verified };
+    // `KEEPTTL` changes a value that is there.
+    let is_conditional = mode == SetMode::Conditional || matches!(expiry, ExpiryOption::Keep);
+    if cache::discard_outdated(cx, key, written, requested, is_conditional) {
+        return None;
+    }
+    let mut kept = cache::retention_of(cx, key, Some(written), requested, spec);
     kept.has_write_time |= matches!(mode, SetMode::Cached | SetMode::Verified) && kept.expiry_ms.is_some();
     set_or_delete_expired(cx, key, kept.value(cx, value), kept.expiry_ms);
     kept.apply(cx, key);
@@ -383,7 +387,12 @@ fn set_expiring(cx: &mut Ctx<'_>, args: &mut Args<'_>, unit: TimeUnit) -> Outcom
     let time = args.int()?;
     let value = args.word()?;
     let until = deadline(time, unit, Some(cx.now_ms()), cx.command)?;
-    let kept = cache::retention_of(cx, key, Some(WrittenValue::of_client(value)), Some(until), ExpirySpec::Relative);
+    let written = WrittenValue::of_client(value);
+    if cache::discard_outdated(cx, key, written, Some(until), false) {
+        cx.reply.ok();
+        return REPLIED;
+    }
+    let kept = cache::retention_of(cx, key, Some(written), Some(until), ExpirySpec::Relative);
     write(cx, key, kept.value(cx, value), kept.expiry_ms, "set");
     kept.apply(cx, key);
     cx.event(EventClass::Generic, "expire", key.bytes);
@@ -408,6 +417,10 @@ fn setnx(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let value = args.word()?;
     if !cache::answers_lease(cx, key) {
         writes::admit(cx, Intent::Create(key))?;
+    }
+    if cache::yields_to_later_load(cx, key) {
+        cx.reply.int(0);
+        return REPLIED;
     }
     let is_new = cx.store.peek(key).is_none();
     if !is_new {

@@ -176,6 +176,7 @@ fn open<'k>(
 /// Adds to the score of a member. Replies with the new score, or with null if the options prevent the change.
 fn increment_score(cx: &mut Ctx<'_>, key: Key<'_>, member: &[u8], by: f64, options: ZaddOptions) -> Outcome {
     writes::admit(cx, Intent::Operation(key, KeyOperation::Counter))?;
+    cache::note_counter(cx, key);
     let limits = cx.engine.limits.of_zset();
     let Some(mut set) = open(&mut cx.store, key, options)? else {
         cx.reply.null();

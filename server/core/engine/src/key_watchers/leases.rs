@@ -4,14 +4,22 @@
 //! A stripe with leases is always in the set `ended`, until [`KeyWatchers::remove_ended_leases`] finds none left.
 
 use super::{KeyWatchers, PhysicalKey, StripeWatchers, WaitQueues, mark_ready};
+use crate::endpoint::Endpoint;
+use larder_base::hash::ProcessHasher;
+use larder_rules::lease::HostWaits;
 use larder_rules::{LeaseRequest, LoadLease};
 use larder_store::{ChangeKind, Store};
+use parking_lot::MutexGuard;
+use std::hash::BuildHasher;
 
-/// The number of leases in a stripe from which on some are dropped, at about 500 bytes each plus the key.
+/// The number of leases in a stripe from which on some are dropped, at about 200 bytes each plus the key.
 const LEASES_MAX: usize = 512;
 
 /// How many are dropped at once, so that a flood of misses rarely has to look at all.
 const DROPPED_LEASES: usize = 128;
+
+/// The number of places for the waits of hosts. Hosts that share one count as one.
+pub(super) const HOSTS: usize = 1024;
 
 impl StripeWatchers {
     /// Drops leases that nobody waits for, from the rules that have the most.
@@ -141,17 +149,29 @@ impl KeyWatchers {
     }
 
     /// Revokes the leases of all keys for which `concerns` returns true. Their data has been replaced, so the values
-    /// that clients are loading may be wrong. Waiting clients ask again. The caller holds the barrier.
-    pub fn revoke_leases(&self, concerns: impl Fn(usize, &[u8]) -> bool) {
+    /// that clients are loading may be wrong. Waiting clients ask again. Returns the keys and tokens of those that were held.
+    pub fn revoke_leases(&self, concerns: impl Fn(usize, &[u8]) -> bool) -> Vec<(Box<[u8]>, u64)> {
+        let mut held = Vec::new();
         for (stripe, part) in self.used_parts().iter().enumerate() {
             let mut part = part.lock();
-            for (_, lease) in part.leases.iter_mut().filter(|((db, key), _)| concerns(*db, key)) {
+            for ((_, key), lease) in part.leases.iter_mut().filter(|((db, key), _)| concerns(*db, key)) {
+                held.extend(lease.token().map(|token| (key.clone(), token)));
                 lease.end(true);
             }
             let waits =
                 |((db, key), queue): &(&PhysicalKey, &WaitQueues)| concerns(*db, key) && !queue.values.is_empty();
             part.waiting.iter().filter(waits).for_each(|((db, key), _)| mark_ready(stripe, *db, key));
         }
+        held
+    }
+
+    /// The latest waits of the clients on the host of this address.
+    pub fn host_waits(&self, address: &Endpoint) -> MutexGuard<'_, HostWaits> {
+        let ip = match address {
+            Endpoint::Tcp(address) => Some(address.ip()),
+            Endpoint::Unix(_) => None,
+        };
+        self.host_waits[ProcessHasher.hash_one(ip) as usize % HOSTS].lock()
     }
 
     /// Removes ended leases, and stops unused change reports. The caller holds no stripe.

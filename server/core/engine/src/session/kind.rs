@@ -128,6 +128,10 @@ pub struct AtomicRun {
     pub time: Option<std::time::Duration>,
     /// Whether it can still end without leaving a part of its writes: a script outside of a transaction, until it writes.
     pub is_abortable: bool,
+    /// Whether it is a transaction that only reads, and watches no key.
+    pub is_read_only: bool,
+    /// Whether its writes may depend on what it has read: a transaction that watches keys, or a script after a read.
+    pub is_conditional: bool,
     /// What its commands have spent of the work that they share.
     pub work_spent: usize,
 }

@@ -130,6 +130,7 @@ impl<'a, 'k> ScriptContext<'a, 'k> {
         let holds_barrier = matches!(locks, ScriptLocks::Node);
         session.atomic = Some(AtomicRun {
             is_script: true,
+            is_read_only: false,
             holds_barrier,
             has_lease: start.has_lease,
             is_abortable: !session.in_transaction() && !session.is_primary(),
@@ -224,6 +225,9 @@ impl<'a, 'k> ScriptContext<'a, 'k> {
                     if let Some(run) = &mut self.session.atomic {
                         run.is_abortable = false;
                     }
+                }
+                if let Some(run) = &mut self.session.atomic {
+                    run.is_conditional |= info.row.flags.contains(Flags::READONLY);
                 }
                 let (session, reply) = (&mut *self.session, &mut self.buffers.reply);
                 call.show_to_monitors_as(info, session.db, "lua");

@@ -13,7 +13,6 @@ const BARE: LeaseRequest = LeaseRequest {
     sharing: Sharing::Exclusive,
     rule_id: 1,
     by_token: false,
-    silence_ms_max: u64::MAX,
     stale: StaleUse { while_loading: false, if_error: false },
     may_load: true,
     is_busy: false,
@@ -37,8 +36,7 @@ fn one_client_gets_the_lease_and_others_wait_or_get_nil() {
     assert_eq!(granted(&BARE).request(1, 10, &LeaseRequest { sharing: Sharing::Shared, ..patient }), Wait(500));
     assert_eq!(lease.request(1, 30, &LeaseRequest { stale: StaleUse::ALWAYS, ..patient }), Stale);
     assert_eq!(granted(&BARE).request(2, 900, &patient), Wait(100), "the lease ends before");
-    let write = LeasedWrite { took_ms: Some(120), answers_nil: true, is_doubtful: false };
-    assert_eq!(lease.write(1, Sharing::Exclusive, 120, false), write);
+    assert_eq!(lease.write(120), Some(120));
 }
 
 const GRADUAL: LeaseRequest = LeaseRequest { wait_ms: 900, is_gradual: true, lease_ms: 10_000, ..BARE };
@@ -85,12 +83,11 @@ fn a_wait_that_the_user_has_set_is_kept_until_four_loaders_have_set_nothing() {
 #[test]
 fn an_ended_lease_stays_while_a_write_may_be_outdated() {
     let mut filled = granted(&BARE);
-    filled.write(1, Sharing::Exclusive, 10, false);
+    filled.forget_nils();
     assert!(filled.end(false) && filled.is_obsolete(10));
     let mut deleted = granted(&BARE);
     assert!(deleted.end(true) && !deleted.is_obsolete(999) && deleted.is_obsolete(1000));
-    assert!(!deleted.clone().write(1, Sharing::Exclusive, 500, true).is_doubtful);
-    assert!(deleted.write(1, Sharing::Exclusive, 500, false).is_doubtful);
+    assert!(deleted.take_purge() && !deleted.take_purge() && !filled.take_purge());
     let mut by_token = granted(&LeaseRequest { by_token: true, ..BARE });
     assert!(by_token.end(true) && by_token.is_obsolete(0), "its value is refused");
 }
@@ -144,7 +141,7 @@ fn a_token_identifies_one_lease() {
 fn disconnected_and_late_holders_lose_the_lease() {
     let mut lease = granted(&BARE);
     assert!(!lease.connection_closed(2) && lease.connection_closed(1) && !lease.connection_closed(1));
-    assert_eq!(lease.clone().write(1, Sharing::Exclusive, 5, false).took_ms, None);
+    assert_eq!(lease.clone().write(5), None);
     assert_eq!(lease.request(2, 10, &BARE), Granted);
     assert_eq!(lease.request(3, 1009, &BARE), Nil);
     assert_eq!(lease.request(3, 1010, &BARE), Granted);

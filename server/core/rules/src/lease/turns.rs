@@ -22,6 +22,11 @@ fn turn_ms(loaders: usize, request: &LeaseRequest, usual_ms: Option<u64>) -> u64
     request.wait_ms.min(first_ms * ((1 << loaders.min(TURNS)) - 1))
 }
 
+/// How many have had their turn after this time, if the time of the key's last load is unknown.
+pub(super) fn loaders_within(elapsed_ms: u64) -> u64 {
+    (0..TURNS).filter(|turn| INTERVAL_MS_MIN * ((1 << turn) - 1) <= elapsed_ms).count() as u64
+}
+
 /// Times are milliseconds of a monotonic clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Turns {

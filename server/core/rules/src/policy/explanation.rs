@@ -47,7 +47,7 @@ impl RulePolicy {
             sentences.push(format!("If loads fail, the old value is served for up to {time}."));
         }
         if !self.shorten_doubtful {
-            sentences.push("A value keeps its TTL even if the key was deleted during its load.".to_owned());
+            sentences.push("A value stays even if the key was purged during its load.".to_owned());
         }
         if self.early_refresh > 0.0 {
             let beta = self.early_refresh;

@@ -299,7 +299,8 @@ fn with_lease_blocking_no_write_overtakes_what_it_depends_on() {
         (&["MULTI", "SET hot:1 v", "DISCARD", "EXISTS hot:1"], "+OK +QUEUED +OK :0"),
         (&["MULTI", "SET hot:1 v", "EXEC"], "+OK +QUEUED *1 +OK"),
     ] {
-        let mut shared = SharedConnection::new("lease on lease-blocking on");
+        // A flush would otherwise outdate the value.
+        let mut shared = SharedConnection::new("lease on lease-blocking on shorten-doubtful off");
         shared.check(&["GET hot:1"; 2], "$-1");
         shared.check(lines, &format!("$-1 {expected}"));
     }
@@ -365,12 +366,48 @@ fn the_first_interval_follows_the_last_load_of_the_key() {
     }
 }
 
+/// The first write may as well come from the load before the deletion.
 #[test]
-fn a_row_that_appears_after_a_miss_is_loaded_once() {
+fn a_row_that_appears_after_a_miss_on_the_same_connection_is_cached_from_its_third_load_on() {
     let mut shared = SharedConnection::new("lease on");
     shared.check(&["GET hot:1", "DEL hot:1"], "$-1 :0");
-    shared.check(&["GET hot:1"; 3], "$-1");
-    shared.check(&["SET hot:1 v EX 60"], "$1 v $1 v +OK");
+    for exists in [0, 0, 1] {
+        shared.check(&["GET hot:1"], "$-1");
+        shared.check(&["SET hot:1 v EX 60", "EXISTS hot:1"], &format!("+OK :{exists}"));
+    }
+}
+
+/// Lends eight connections to callers that each read a key, as a pool does. Returns how long it takes until a connection is free
+/// although no caller is left, and how many have got nil.
+fn drain_pool(rule: &str, callers: usize, keys: usize) -> (u64, usize) {
+    let first = SharedConnection::new(rule);
+    let mut pool: Vec<_> = (1..8).map(|_| (SharedConnection::beside(first.other.connect()), false)).collect();
+    pool.insert(0, (first, false));
+    let mut queue = (0..callers).map(|caller| format!("GET hot:{}", caller / 3 % keys));
+    let mut nils = 0;
+    for elapsed_ms in 0..5000 {
+        for (connection, is_lent) in &mut pool {
+            let mut sent = connection.pass(u64::from(elapsed_ms > 0));
+            while !*is_lent || !sent.is_empty() {
+                nils += usize::from(*is_lent);
+                let Some(read) = queue.next() else { return (elapsed_ms, nils) };
+                *is_lent = true;
+                sent = connection.receive(&encode(&[&read]));
+            }
+        }
+    }
+    panic!("the pool stays full");
+}
+
+#[test]
+fn waiting_reads_do_not_keep_the_loader_from_its_pool() {
+    for rule in ["lease on", "lease on lease-wait 4s"] {
+        for keys in [1, 5] {
+            let (elapsed_ms, _) = drain_pool(rule, 100, keys);
+            assert!(elapsed_ms <= 45, "{rule}, {keys} keys: {elapsed_ms} ms");
+        }
+        assert_eq!(drain_pool(rule, 9, 1), (0, 2), "{rule}: a pool with room");
+    }
 }
 
 #[test]
@@ -389,7 +426,7 @@ fn a_nil_that_ends_a_wait_counts_for_the_deletion_race() {
         assert!((late.receive(&encode(behind.as_slice())) + &late.pass(101)).starts_with("$-1"));
         late.other.check("SET hot:1 old EX 300", "+OK");
         late.other.check("DEL hot:1", ":1");
-        late.check(&["SET hot:1 old EX 300", "PTTL hot:1"], "+OK :1000");
+        late.check(&["SET hot:1 old EX 300", "PTTL hot:1"], "+OK :-2");
     }
 }
 

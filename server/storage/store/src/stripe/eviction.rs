@@ -68,8 +68,8 @@ impl Stripe {
         if !context.is_authoritative() {
             return LoadCost::UNKNOWN;
         }
-        let took_ms = self.recent_misses.take(db, place, context.now_ms);
-        if took_ms.is_some() || self.may_watch(db, place) {
+        let took_ms = self.open_misses.take_load_ms(db, place, context.now_ms);
+        if took_ms.is_some() || self.may_watch(db, place) || self.miss_watch.may_have(db, place) {
             let key = Key { bytes: record::key(self.arena.at(block)), place };
             self.watch_fill(db, key, took_ms, expiry, context);
         }
@@ -79,7 +79,7 @@ impl Stripe {
 
     /// How long a client took to load the value that is written now, in milliseconds.
     pub(crate) fn load_ms(&self, db: usize, place: KeyPlace, context: AccessContext) -> Option<u32> {
-        self.recent_misses.load_ms(db, place, context.now_ms)
+        self.open_misses.load_ms(db, place, context.now_ms)
     }
 
     /// Records a read that found no key, so that the load of its value can be measured.

@@ -1,36 +1,28 @@
-//! Follows a stripe's misses to the writes that answer them, for [`crate::load_stats`]. Hits pass none of this.
+//! Turns a stripe's misses and writes into the statistics of [`crate::load_stats`]. Hits pass none of this.
 //!
-//! | Table | Holds | Tells |
-//! |---|---|---|
-//! | crowds | keys that were missed again before their write | how many clients have loaded the same value |
-//! | samples | a sample of all misses of strings | which misses no write follows |
-//! | removals | fingerprints of removed keys | why a key is missing |
+//! | Source | Tells |
+//! |---|---|
+//! | the [open misses](crate::open_misses) | how many clients have loaded the same value |
+//! | a sample of the missing strings, with their names | which misses no write follows |
+//! | fingerprints of removed keys | why a key is missing |
 //!
-//! A second write alone proves no stampede: a worker may update a result that others have polled. So a crowd remembers
-//! some of its clients, and one of them has to write.
+//! A second write alone proves no stampede: a worker may update a result that others have polled. So one of the clients that
+//! missed the key has to write.
 
 use super::{AccessContext, Key, Stripe};
 use crate::event_sampler::{self, SampledEvent};
 use crate::hash::KeyPlace;
 use crate::load_stats::{EXAMPLE_BYTES, GroupLoads, Groups, key_group};
-use crate::load_times::{LOAD_MS_MAX, fingerprint};
+use crate::open_misses::{LOAD_MS_MAX, MissReader, MissRound, OpenLoad, fingerprint};
 use crate::policy::lfu::random;
 
-const CROWDS_MAX: usize = 8;
-const CLIENTS_MAX: usize = 8;
 const SAMPLES_MAX: usize = 16;
 
 /// Buckets of four removals. The table follows one key in so many that it has room for each twice.
 const BUCKETS: usize = 128;
 
-/// How long a crowd waits for the next duplicate at least.
-const DUPLICATE_WAIT_MS: u64 = 1000;
-
 /// A refused `NX` is a duplicate only after a load this long. Otherwise clients compete for a lock.
 const CONDITIONAL_LOAD_MS_MIN: u64 = 20;
-
-/// When a lease releases a second, third and fourth reader, if it does not know how long the load takes.
-const RELEASES_MS: [u64; 3] = [0, 180, 420];
 
 /// Why a key was missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,45 +45,15 @@ impl MissCause {
     }
 }
 
-/// How a client has read a missing string, which decides whether a lease would hold it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum MissReader {
-    /// Any other command, and all in transactions and scripts.
-    #[default]
-    Other,
-    Get,
-    Mget,
-}
-
 #[derive(Default)]
 pub(super) struct MissWatch {
-    /// The [`filter_bit`] of each crowd and sample, so that other writes pass quickly.
+    /// The [`filter_bit`] of each sample, so that other writes pass quickly.
     filter: u64,
-    crowds: Vec<Crowd>,
     samples: Vec<MissSample>,
     /// Each entry has 14 bits of a key's hash and a cause. The newest of a bucket is its lowest.
     removals: Vec<u64>,
     /// One key in two to the power of this is in `removals`.
     removal_shift: u32,
-}
-
-#[derive(Default)]
-struct Crowd {
-    key: u32,
-    first_miss_ms: u64,
-    /// Until when the next write belongs to it.
-    until_ms: u64,
-    misses: u64,
-    writes: u64,
-    /// The writes that are in the statistics.
-    counted: u64,
-    took_ms: u64,
-    /// The clients of the first repeated misses that have not written yet. 0 is none.
-    clients: [u32; CLIENTS_MAX],
-    is_proven: bool,
-    /// The highest of its readers.
-    reader: MissReader,
-    deleted_by: Option<u64>,
 }
 
 struct MissSample {
@@ -106,13 +68,6 @@ struct MissSample {
 
 fn filter_bit(key: u32) -> u64 {
     1 << (key % 64)
-}
-
-impl Crowd {
-    /// Returns whether the client had a miss left.
-    fn take_miss_of(&mut self, client: u64) -> bool {
-        self.clients.iter_mut().find(|known| **known == client as u32).map(std::mem::take).is_some_and(|id| id != 0)
-    }
 }
 
 impl MissSample {
@@ -134,36 +89,7 @@ impl MissWatch {
     }
 
     fn update_filter(&mut self) {
-        let keys = self.crowds.iter().map(|crowd| crowd.key).chain(self.samples.iter().map(|sample| sample.key));
-        self.filter = keys.fold(0, |filter, key| filter | filter_bit(key));
-    }
-
-    fn crowd(&mut self, key: u32, now_ms: u64) -> Option<&mut Crowd> {
-        self.crowds.iter_mut().find(|crowd| crowd.key == key && now_ms <= crowd.until_ms)
-    }
-
-    /// The crowd that waits for the first write of a key. A new one replaces the one with the least to tell.
-    fn open_crowd(&mut self, key: u32, first_miss_ms: u64, now_ms: u64) -> &mut Crowd {
-        let known = self.crowds.iter().position(|crowd| crowd.key == key);
-        if let Some(at) = known.filter(|at| self.crowds[*at].writes == 0 && now_ms <= self.crowds[*at].until_ms) {
-            return &mut self.crowds[at];
-        }
-        let worth = |crowd: &Crowd| if now_ms > crowd.until_ms { 0 } else { crowd.misses };
-        let least = || (0..CROWDS_MAX).min_by_key(|at| worth(&self.crowds[*at]));
-        let at = known.or_else(|| if self.crowds.len() == CROWDS_MAX { least() } else { None }).unwrap_or_else(|| {
-            self.crowds.push(Crowd::default());
-            self.crowds.len() - 1
-        });
-        let until_ms = first_miss_ms + u64::from(LOAD_MS_MAX);
-        let mut crowd = Crowd { key, first_miss_ms, until_ms, misses: 1, ..Crowd::default() };
-        // The key is gone again while some still load it.
-        if let Some(old) = self.crowd(key, now_ms).filter(|old| old.misses > old.writes) {
-            (crowd.misses, crowd.clients, crowd.is_proven) = (1 + old.misses - old.writes, old.clients, old.is_proven);
-        }
-        self.crowds[at] = crowd;
-        // Bits of replaced crowds stay until the next sample or write.
-        self.filter |= filter_bit(key);
-        &mut self.crowds[at]
+        self.filter = self.samples.iter().fold(0, |filter, sample| filter | filter_bit(sample.key));
     }
 
     /// Makes room by merging the two lightest samples. One stands for both, with a chance that keeps the sums unbiased.
@@ -193,6 +119,24 @@ impl MissWatch {
     }
 }
 
+/// Adds the writes of a round that are not in the statistics yet, other than the first.
+fn count_duplicates(group: &mut GroupLoads, round: &mut MissRound, cause: Option<MissCause>, now_ms: u64) {
+    let counted = std::mem::replace(&mut round.counted, round.writes).max(1);
+    round.counted_ms = now_ms;
+    let duplicates = round.writes - counted;
+    group.note_activity(now_ms, now_ms);
+    group.counts.duplicates += duplicates;
+    group.counts.expired_duplicates += if cause == Some(MissCause::Expired) { duplicates } else { 0 };
+    group.counts.duplicated_loads += u64::from(counted == 1);
+    if counted < 3 && round.writes >= 3 {
+        group.count_stampede();
+        group.counts.warm_stampedes += u64::from(cause != Some(MissCause::Unknown));
+        group.counts.mget_stampedes += u64::from(round.reader == MissReader::Mget);
+        group.counts.unheld_stampedes += u64::from(round.reader == MissReader::Other);
+        group.counts.slowest_ms = group.counts.slowest_ms.max(round.took_ms);
+    }
+}
+
 impl Stripe {
     /// Remembers why a key goes.
     pub(super) fn watch_removal(&mut self, db: usize, place: KeyPlace, cause: MissCause) {
@@ -214,23 +158,18 @@ impl Stripe {
         reader: Option<MissReader>,
         (client_id, now_ms): (u64, u64),
     ) {
-        let (key, print) = (Key { bytes, place }, fingerprint(db, place));
-        let waited_ms = self.recent_misses.record(db, place, now_ms);
-        if let Some(waited_ms) = waited_ms {
+        let key = Key { bytes, place };
+        let is_repeated = self.open_misses.record_lookup(db, place, OpenLoad::new(client_id, now_ms));
+        if is_repeated {
             self.activity.count_miss(MissCause::Repeated, 1);
-            let crowd = self.miss_watch.open_crowd(print, now_ms.saturating_sub(waited_ms.into()), now_ms);
-            if let Some(client) = crowd.clients.iter_mut().find(|client| **client == 0) {
-                *client = client_id as u32;
-            }
-            crowd.misses += 1;
-            crowd.reader = crowd.reader.max(reader.unwrap_or_default());
+            self.watch_reader(db, place, reader.unwrap_or_default());
         } else if let Some(cause) = self.miss_watch.cause(db, key.place) {
             self.activity.count_miss(cause, 1 << self.miss_watch.removal_shift);
         }
         if reader.is_some()
             && let weight @ 1.. = event_sampler::weight(SampledEvent::Miss)
         {
-            self.sample_miss(db, key, usize::from(waited_ms.is_some()), weight.into(), now_ms);
+            self.sample_miss(db, key, usize::from(is_repeated), weight.into(), now_ms);
         }
     }
 
@@ -269,28 +208,32 @@ impl Stripe {
         expiry: Option<u64>,
         context: AccessContext,
     ) {
-        let (watch, now_ms, print) = (&mut self.miss_watch, context.now_ms, fingerprint(db, key.place));
-        let mut load = took_ms.map(|took_ms| (event_sampler::weight(SampledEvent::Load), u64::from(took_ms), false));
-        if watch.may_have(db, key.place) {
-            watch.samples.retain(|sample| sample.key != print);
-            watch.crowds.retain(|crowd| now_ms <= crowd.until_ms);
-            if let Some(crowd) = watch.crowd(print, now_ms).filter(|crowd| crowd.writes == 0) {
-                crowd.take_miss_of(context.client_id);
-                (crowd.writes, crowd.counted, crowd.took_ms) = (1, 1, now_ms.saturating_sub(crowd.first_miss_ms));
-                crowd.until_ms = now_ms + DUPLICATE_WAIT_MS.max(2 * crowd.took_ms);
-                let is_stale = crowd.deleted_by.is_some_and(|client| client != context.client_id);
-                load = (crowd.took_ms > 0).then_some((1, crowd.took_ms, is_stale));
-            }
-            watch.update_filter();
+        let now_ms = context.now_ms;
+        if self.miss_watch.may_have(db, key.place) {
+            let print = fingerprint(db, key.place);
+            self.miss_watch.samples.retain(|sample| sample.key != print);
+            self.miss_watch.update_filter();
         }
-        let Some((weight @ 1.., took_ms, is_stale)) = load else { return };
-        self.activity.with_group(db, key.bytes, now_ms, |group| {
-            group.count_load(weight.into(), took_ms, expiry.map_or(0, |expiry| expiry.saturating_sub(now_ms)), now_ms);
-            group.counts.stale_writes += u64::from(is_stale);
-        });
+        let mut took_ms = took_ms.map(u64::from);
+        let mut is_stale = false;
+        let mut is_rare = false;
+        if let Some(round) = self.answer_miss(db, key, false, context).filter(|round| round.writes == 1) {
+            took_ms = Some(round.took_ms).filter(|took_ms| *took_ms > 0);
+            is_stale = round.deleted_by.is_some_and(|client| client != context.client_id);
+            is_rare = is_stale || round.misses > 1;
+        }
+        let Some(took_ms) = took_ms else { return };
+        let weight = if is_rare { 1 } else { event_sampler::weight(SampledEvent::Load) };
+        if weight > 0 {
+            self.activity.with_group(db, key.bytes, now_ms, |group| {
+                let ttl_ms = expiry.map_or(0, |expiry| expiry.saturating_sub(now_ms));
+                group.count_load(weight.into(), took_ms, ttl_ms, now_ms);
+                group.counts.stale_writes += u64::from(is_stale);
+            });
+        }
     }
 
-    /// Takes a write that is about to replace a string, or that `NX` has refused. Returns whether the key has a crowd.
+    /// Takes a write that is about to replace a value, or that `NX` has refused. Returns whether it ends a load.
     #[cold]
     pub(crate) fn watch_further_write(
         &mut self,
@@ -299,55 +242,51 @@ impl Stripe {
         is_refused: bool,
         context: AccessContext,
     ) -> bool {
-        let (now_ms, cause) = (context.now_ms, self.miss_watch.cause(db, key.place));
-        let Some(crowd) = self.miss_watch.crowd(fingerprint(db, key.place), now_ms) else { return false };
-        let took_ms_min = if is_refused { CONDITIONAL_LOAD_MS_MIN } else { 1 };
-        if crowd.writes == 0 || crowd.writes == crowd.misses || crowd.took_ms < took_ms_min {
-            return true;
+        // A write that creates the key is counted when it has succeeded.
+        self.entry_of(db, key, context).is_some() && self.answer_miss(db, key, is_refused, context).is_some()
+    }
+
+    /// Counts a write in the record of open misses, and as a duplicate if it is one. Returns the round of the load that it ends.
+    fn answer_miss(&mut self, db: usize, key: Key<'_>, is_refused: bool, context: AccessContext) -> Option<&MissRound> {
+        let now_ms = context.now_ms;
+        if !self.open_misses.may_have(db, key.place) {
+            return None;
         }
-        crowd.writes += 1;
-        crowd.is_proven |= crowd.take_miss_of(context.client_id);
-        if crowd.is_proven {
-            crowd.until_ms = now_ms + DUPLICATE_WAIT_MS.max(2 * crowd.took_ms);
-            let counted = std::mem::replace(&mut crowd.counted, crowd.writes);
+        self.open_misses.prune_if_due(now_ms);
+        let miss = self.open_misses.get(db, key.place)?;
+        let is_in_time = miss.round.expects_writes(now_ms);
+        let answer = miss.answer(context.client_id, now_ms);
+        let round = &mut miss.round;
+        if !answer.ends_load || !is_in_time {
+            return None;
+        }
+        let took_ms_min = if is_refused { CONDITIONAL_LOAD_MS_MIN } else { 1 };
+        let is_proven = round.counted > 0 || answer.own_ms.is_some();
+        if answer.rank > 1 && is_proven && round.took_ms >= took_ms_min {
+            let cause = self.miss_watch.cause(db, key.place);
             self.activity.with_group(db, key.bytes, now_ms, |group| {
-                group.note_activity(now_ms, now_ms);
-                let duplicates = crowd.writes - counted;
-                let loaders = 1 + RELEASES_MS.iter().filter(|ms| crowd.took_ms >= **ms).count() as u64;
                 group.client_id = context.client_id;
-                group.counts.duplicates += duplicates;
-                group.counts.released_duplicates += crowd.writes.min(loaders).saturating_sub(counted);
-                group.counts.expired_duplicates += if cause == Some(MissCause::Expired) { duplicates } else { 0 };
-                group.counts.duplicated_loads += u64::from(counted == 1);
-                if counted < 3 && crowd.writes >= 3 {
-                    group.count_stampede();
-                    group.counts.warm_stampedes += u64::from(cause != Some(MissCause::Unknown));
-                    group.counts.mget_stampedes += u64::from(crowd.reader == MissReader::Mget);
-                    group.counts.unheld_stampedes += u64::from(crowd.reader == MissReader::Other);
-                    group.counts.slowest_ms = group.counts.slowest_ms.max(crowd.took_ms);
-                }
+                count_duplicates(group, round, cause, now_ms);
             });
         }
-        true
+        Some(round)
     }
 
     #[inline(always)]
     pub(crate) fn may_watch(&self, db: usize, place: KeyPlace) -> bool {
-        self.miss_watch.may_have(db, place)
+        self.open_misses.may_have(db, place)
     }
 
     /// Takes the deletion of a missing key, which a client may be loading.
     pub(super) fn watch_early_deletion(&mut self, db: usize, place: KeyPlace, context: AccessContext) {
-        if let Some(waited_ms) = self.recent_misses.load_ms(db, place, context.now_ms) {
-            let first_miss_ms = context.now_ms.saturating_sub(waited_ms.into());
-            self.miss_watch.open_crowd(fingerprint(db, place), first_miss_ms, context.now_ms).deleted_by =
-                Some(context.client_id);
+        if let Some(miss) = self.open_misses.get_loading(db, place, context.now_ms) {
+            miss.round.deleted_by = Some(context.client_id);
         }
     }
 
-    pub(crate) fn watch_reader(&mut self, db: usize, place: KeyPlace, reader: MissReader, now_ms: u64) {
-        if let Some(crowd) = self.miss_watch.crowd(fingerprint(db, place), now_ms) {
-            crowd.reader = crowd.reader.max(reader);
+    pub(crate) fn watch_reader(&mut self, db: usize, place: KeyPlace, reader: MissReader) {
+        if let Some(miss) = self.open_misses.get(db, place) {
+            miss.round.reader = miss.round.reader.max(reader);
         }
     }
 
@@ -364,7 +303,8 @@ impl Stripe {
         for sample in &self.miss_watch.samples {
             let group =
                 groups.entry(key_group(&sample.name).into()).or_insert_with(|| GroupLoads::of(sample.db, &sample.name));
-            let usual_ms = DUPLICATE_WAIT_MS + 3 * group.counts.load_ms().unwrap_or(0) + group.counts.slowest_ms;
+            let usual_ms =
+                MissRound::DUPLICATE_WAIT_MS + 3 * group.counts.load_ms().unwrap_or(0) + group.counts.slowest_ms;
             // Those of a node that has been idle for long are past.
             if (usual_ms..3_600_000).contains(&now_ms.saturating_sub(sample.span_ms.0)) {
                 sample.count_as_unfilled(group);

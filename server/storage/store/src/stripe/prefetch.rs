@@ -86,7 +86,7 @@ impl Stripe {
     #[inline]
     pub(crate) fn prefetch_miss(&self, db: usize, place: KeyPlace) {
         crate::prefetch_hints::prefetch_for_write(address_of(&self.counters.misses));
-        self.recent_misses.prefetch(db, place);
+        self.open_misses.prefetch(db, place);
     }
 
     /// Prefetches the collection that probably belongs to a key. Its record should be in the cache.

@@ -1,80 +1,12 @@
-//! The writes that answer a lease, and the deletions that come between a miss and its write.
+//! The writes that answer a lease.
 
 use super::RuleTest;
 use larder_pipeline::testing::TestClient;
 
-const RULE: &str = "lease on lease-wait 0s stale-while-revalidate 30s";
+pub(super) const RULE: &str = "lease on lease-wait 0s stale-while-revalidate 30s";
 
-fn ttl_ms(client: &mut TestClient, key: &str) -> i64 {
+pub(super) fn ttl_ms(client: &mut TestClient, key: &str) -> i64 {
     client.run(&format!("PTTL {key}")).trim_start_matches(':').trim_end().parse().expect("it is a number")
-}
-
-#[test]
-fn a_value_that_was_read_before_a_deletion_stays_for_a_second() {
-    let deletions = [
-        "DEL hot:1",
-        "UNLINK hot:1",
-        "GETDEL hot:1",
-        "EXPIRE hot:1 0",
-        "DELEX hot:1",
-        "SET hot:1 gone PXAT 1",
-        "CACHE.CLEAR hot:",
-        "FLUSHDB",
-        "FLUSHALL",
-    ];
-    let writes = ["SET hot:1 old EX 300", "SETEX hot:1 300 old", "MSETEX 1 hot:1 old EX 300"];
-    for (deletion, write) in deletions.into_iter().flat_map(|deletion| writes.map(|write| (deletion, write))) {
-        let mut test = RuleTest::new(RULE);
-        test.client.check("GET hot:1", "$-1");
-        test.client.connect().run(deletion);
-        // A pool sends the value on another connection.
-        let mut pooled = test.client.connect();
-        pooled.run(write);
-        assert_eq!(ttl_ms(&mut pooled, "hot:1"), 1000, "{deletion}, {write}");
-        test.pass(1001);
-        test.client.check("GET hot:1", "$-1");
-        pooled.check("GET hot:1", "$-1");
-        test.client.check("SET hot:1 new EX 300", "+OK");
-        assert_eq!(ttl_ms(&mut pooled, "hot:1"), 300_000, "{deletion}, {write}");
-    }
-}
-
-#[test]
-fn an_outdated_value_does_not_stay_in_place_of_a_newer_one() {
-    for between in [&["SET hot:1 new EX 300"][..], &["GET hot:1", "SET hot:1 new EX 300"]] {
-        let mut test = RuleTest::new(RULE);
-        test.client.check("GET hot:1", "$-1");
-        let mut other = test.client.connect();
-        for line in ["MULTI", "DEL hot:1"].iter().chain(between).chain(&["EXEC"]) {
-            other.run(line);
-        }
-        test.client.check("SET hot:1 old EX 300", "+OK");
-        assert_eq!(ttl_ms(&mut other, "hot:1"), 1000, "{between:?}");
-    }
-}
-
-#[test]
-fn a_tag_that_was_invalidated_during_the_load_makes_the_value_doubtful() {
-    let mut test = RuleTest::new(RULE);
-    test.client.check("GET hot:1", "$-1");
-    test.client.check("GET hot:2", "$-1");
-    test.client.check("CACHE.INVALIDATE red", ":0");
-    test.client.check("CACHE.SET hot:1 v EX 300 TAGS 1 red", "+OK");
-    test.client.check("CACHE.SET hot:2 v EX 300 TAGS 1 blue", "+OK");
-    assert_eq!(["hot:1", "hot:2"].map(|key| ttl_ms(&mut test.client, key)), [1000, 300_000]);
-}
-
-#[test]
-fn invalidating_the_tag_of_a_stale_value_makes_the_next_one_doubtful() {
-    for (rule, ttl) in [("soft-ttl 100ms", "EX 100"), ("stale-while-revalidate 30s", "PX 100")] {
-        let mut test = RuleTest::new(&format!("lease on {rule}"));
-        test.client.check(&format!("CACHE.SET hot:1 v {ttl} TAGS 1 red"), "+OK");
-        test.pass(101);
-        test.client.check("GET hot:1", "$-1");
-        test.client.connect().run("CACHE.INVALIDATE red");
-        test.client.check("SET hot:1 old EX 300", "+OK");
-        assert_eq!(ttl_ms(&mut test.client, "hot:1"), 1000, "{rule}");
-    }
 }
 
 #[test]
@@ -87,45 +19,6 @@ fn deletions_outside_of_a_load_change_no_ttl() {
     test.pass(10_000);
     test.client.check("SET hot:2 v EX 300", "+OK");
     assert_eq!(ttl_ms(&mut test.client, "hot:2"), 300_000);
-}
-
-#[test]
-fn a_deletion_during_a_load_shortens_no_lock_counter_or_lasting_value() {
-    for (lines, ttl) in [
-        (&["SET hot:1 v NX EX 60"][..], 60_000),
-        (&["SETNX hot:1 v", "EXPIRE hot:1 60"], 60_000),
-        (&["SET hot:1 v NX EX 60", "SET hot:1 w KEEPTTL"], 60_000),
-        (&["CACHE.RULE SET hot: ttl-jitter 0", "INCR hot:1", "DEL hot:1", "SET hot:1 0 EX 60"], 60_000),
-        (&["MSETNX hot:1 v"], -1),
-        (&["SET hot:1 v"], -1),
-        (&["MSET hot:1 v"], -1),
-        (&["INCR hot:1", "EXPIRE hot:1 60"], 60_000),
-        (&["INCREX hot:1 EX 60"], 60_000),
-        (&["SET hot:1 0 EX 60", "INCR hot:1"], 60_000),
-        (&["SET hot:1 0 EX 60", "INCRBYFLOAT hot:1 0.5"], 60_000),
-        (&["SET hot:1 v EX 9", "EXPIRE hot:1 60"], 60_000),
-        (&["SET hot:1 v EX 9", "SET hot:1 w XX EX 60"], 60_000),
-        (&["SET hot:1 v EX 9", "PERSIST hot:1"], -1),
-        (&["CACHE.RULE SET hot: shorten-doubtful off ttl-jitter 0", "SET hot:1 v EX 60"], 60_000),
-    ] {
-        let mut test = RuleTest::new(&format!("{RULE} ttl-jitter 50%"));
-        ["GET hot:1"; 6].iter().chain(&["DEL hot:1"]).chain(lines).for_each(|line| _ = test.client.run(line));
-        assert_eq!(ttl_ms(&mut test.client, "hot:1"), ttl, "{lines:?}");
-    }
-}
-
-#[test]
-fn other_readers_reload_a_value_that_is_probably_outdated() {
-    let mut test = RuleTest::new(RULE);
-    for line in ["GET hot:1", "SET hot:1 v EX 9", "DEL hot:1", "GET hot:1", "DEL hot:1", "SET hot:1 old EX 9"] {
-        test.client.run(line);
-    }
-    test.client.check("GET hot:1", "$3 old");
-    let mut other = test.client.connect();
-    other.check("GET hot:1", "$-1");
-    other.check("SET hot:1 new EX 9", "+OK");
-    test.client.check("GET hot:1", "$3 new");
-    test.client.check("TTL hot:1", ":9");
 }
 
 #[test]
@@ -151,33 +44,12 @@ fn a_replica_keeps_counters_and_locks_as_its_primary_does() {
 }
 
 #[test]
-fn a_nil_without_a_lease_counts_for_the_deletion_race() {
-    for reads in [&["MGET hot:1"][..], &["MULTI", "GET hot:1", "EXEC"]] {
-        let mut test = RuleTest::new(RULE);
-        reads.iter().chain(&["DEL hot:1", "SET hot:1 old EX 300"]).for_each(|line| _ = test.client.run(line));
-        assert_eq!(ttl_ms(&mut test.client, "hot:1"), 1000, "{reads:?}");
-    }
-}
-
-#[test]
 fn a_look_and_the_load_after_it_count_once() {
     let mut test = RuleTest::new(RULE);
     for line in ["MGET hot:1", "GET hot:1", "SET hot:1 v EX 9", "DEL hot:1", "GET hot:1", "SET hot:1 v EX 9"] {
         test.client.run(line);
     }
     assert_eq!(ttl_ms(&mut test.client, "hot:1"), 9000);
-}
-
-#[test]
-fn the_new_value_of_a_client_that_has_deleted_the_key_is_served() {
-    let mut test = RuleTest::new(RULE);
-    ["GET hot:1", "SET hot:1 v EX 9", "DEL hot:1", "GET hot:1"].iter().for_each(|line| _ = test.client.run(line));
-    test.client.connect().call_all(&["DEL hot:1", "SET hot:1 0 EX 60"]);
-    test.client.connect().check("GET hot:1", "$1 0");
-    // A counter gets its TTL back even after that second.
-    test.pass(2000);
-    test.client.check("INCR hot:1", ":1");
-    test.client.check("TTL hot:1", ":58");
 }
 
 #[test]
@@ -249,8 +121,8 @@ fn locks_counters_and_sessions_under_a_rule_are_reported() {
 #[test]
 fn a_value_that_nobody_reloads_is_gone() {
     for (fields, pause_ms, served) in [
-        ("", 400, 0),
-        // Among many readers, the load counts as running for its `lease-time`.
+        // The load counts as running for its `lease-time`.
+        ("", 400, 24),
         ("", 200, 49),
         ("lease-time 2s", 400, 4),
         ("lease-time 2s back-off 1h stale-if-error 1h", 400, 59),
@@ -318,4 +190,54 @@ fn with_lease_mget_one_reader_reloads_a_stale_key() {
         test.client.check("MGET hot:1", "*1 $-1");
         test.client.connect().check("MGET hot:1", "*1 $1 v");
     }
+}
+
+#[test]
+fn a_reader_gets_the_stale_value_at_any_moment_of_a_load() {
+    let mut test = RuleTest::new(RULE);
+    test.client.call_all(&["GET hot:1", "SET hot:1 page PX 100"]);
+    test.pass(101);
+    test.client.check("GET hot:1", "$-1");
+    for pause_ms in [500, 5000] {
+        test.pass(pause_ms);
+        test.client.connect().check("GET hot:1", "$4 page");
+    }
+}
+
+#[test]
+fn one_of_the_transactions_that_only_read_refreshes_a_stale_value() {
+    for (rule, read, stale) in [
+        ("stale-while-revalidate 30s", "GET hot:1", "$4 page"),
+        ("stale-while-revalidate 30s lease-mget on", "MGET hot:1", "*1 $4 page"),
+    ] {
+        let mut test = RuleTest::new(&format!("lease on {rule}"));
+        test.client.check("SET hot:1 page PX 100", "+OK");
+        test.pass(101);
+        let served = |before: &[&str], second: &str| {
+            let mut client = test.client.connect();
+            client.call_all(&[before, &["MULTI", second, read]].concat());
+            client.run("EXEC").replace("\r\n", " ").contains(stale)
+        };
+        // These build on what they read, so they take no lease.
+        assert!(!served(&[], "SET other 1") && !served(&[], "SET other 1") && !served(&["WATCH other"], "PING"));
+        assert_eq!([(); 3].map(|()| served(&[], "PTTL hot:1")), [false, true, true], "{read}");
+    }
+}
+
+#[test]
+fn jitter_leaves_the_locks_and_counters_of_libraries_alone() {
+    for lines in [
+        &["EVAL \"redis.call('hincrby',KEYS[1],'me',1)redis.call('pexpire',KEYS[1],30000)\" 1 hot:1"][..],
+        &["HSET hot:1 me 1", "EVAL \"redis.call('pexpire',KEYS[1],30000)\" 1 hot:1"],
+        &["EVAL \"redis.call('exists',KEYS[1])redis.call('setex',KEYS[1],30,'me')\" 1 hot:1"],
+        &["MULTI", "HINCRBY hot:1 calls 1", "EXPIRE hot:1 30", "EXEC"],
+        &["ZINCRBY hot:1 1 me", "EXPIRE hot:1 30"],
+    ] {
+        let mut test = RuleTest::new("ttl-jitter 50%");
+        test.client.call_all(lines);
+        assert_eq!(ttl_ms(&mut test.client, "hot:1"), 30_000, "{lines:?}");
+    }
+    let mut test = RuleTest::new("ttl-jitter 50%");
+    test.client.call_all(&["HSET hot:1 name honey", "EXPIRE hot:1 3000000"]);
+    assert!(ttl_ms(&mut test.client, "hot:1") < 3_000_000_000, "a cached row is shortened");
 }

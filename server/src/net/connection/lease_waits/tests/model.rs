@@ -2,7 +2,7 @@
 //!
 //! The model runs each write when it arrives, and the node must do the same: no write waits, passes another, or loses part of
 //! its TTL. A read may return any value that its key has had from its arrival until its connection's next write, not counting
-//! fills. Every reply comes within one `lease-wait`.
+//! fills. Every reply comes within one `lease-wait`. The rules keep values whose load a deletion has outdated, as the model does.
 
 use super::{START, SharedConnection, encode};
 use larder_testing::Random;
@@ -13,10 +13,10 @@ const LOCK_MS: u64 = 1505;
 const TICK_MS: u64 = 10;
 
 const RULES: [(&str, u64); 4] = [
-    ("lease on ttl-jitter 50%", 900),
-    ("lease on lease-wait 300ms", 300),
-    ("lease on lease-blocking on ttl-jitter 50%", 900),
-    ("lease on lease-blocking on lease-mget on lease-wait 300ms", 300),
+    ("lease on shorten-doubtful off ttl-jitter 50%", 900),
+    ("lease on shorten-doubtful off lease-wait 300ms", 300),
+    ("lease on shorten-doubtful off lease-blocking on ttl-jitter 50%", 900),
+    ("lease on shorten-doubtful off lease-blocking on lease-mget on lease-wait 300ms", 300),
 ];
 
 /// A request without a reply.

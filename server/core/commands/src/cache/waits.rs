@@ -1,0 +1,103 @@
+//! Whether a read may wait for a lease, and for how long.
+
+use super::write::with_lease;
+use super::{BlockedOn, BlockingWait, Ctx, Outcome, Reply};
+use larder_operations::blocked_commands::BlockOnKeys;
+use larder_rules::{Rule, lease_wait};
+use larder_store::Key;
+use std::sync::atomic::Ordering::SeqCst;
+
+/// The longest chain of clients that wait for each other in which a cycle is found.
+const WAIT_CHAIN_MAX: usize = 64;
+
+/// Where the chain of lease holders leads for which a read is about to wait.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum WaitCycle {
+    /// To a client that is not waiting.
+    #[default]
+    None,
+    /// The read's own connection holds the lease. A pool may have lent it to another caller.
+    OwnLease,
+    /// Back to the read's connection, through others. Unless callers share them, none of these will set its key.
+    ThroughOthers,
+}
+
+/// Notes that the client is about to wait for the holder of a key's lease, and follows the chain.
+pub(super) fn find_cycle(cx: &Ctx<'_>, key: Key<'_>) -> WaitCycle {
+    let client = &cx.session.client;
+    let holder = with_lease(cx, key, |lease, _| lease.holder()).flatten();
+    let other = holder.filter(|holder| *holder != client.id);
+    client.awaited_holder.store(other.unwrap_or(0), SeqCst);
+    let awaited_by = |id: &u64| Some(cx.engine.clients.get(*id)?.awaited_holder.load(SeqCst));
+    if holder == Some(client.id) {
+        WaitCycle::OwnLease
+    } else if std::iter::successors(other, awaited_by).take(WAIT_CHAIN_MAX).any(|id| id == client.id) {
+        WaitCycle::ThroughOthers
+    } else {
+        WaitCycle::None
+    }
+}
+
+/// Shortens a wait of `wait_ms` if it may keep a loader from its pool's connections. With 0 the read gets nil.
+pub(super) fn limit_for_pool(cx: &Ctx<'_>, cycle: WaitCycle, wait_ms: u64) -> u64 {
+    let session = &cx.session;
+    if session.is_forwarder() || session.leases.is_shared {
+        return wait_ms;
+    }
+    let now_ms = cx.engine.clock.steady_ms();
+    let mut probe = session.client.pool_probe.lock();
+    let mut host = cx.engine.key_watchers.host_waits(&session.client.address);
+    // Otherwise the read is repeated for a client that waits.
+    if session.is_of_client() {
+        if probe.passes(now_ms) {
+            return 0;
+        }
+        host.add(now_ms);
+    }
+    if cycle == WaitCycle::None { wait_ms } else { wait_ms.min(probe.wait_ms(*host, now_ms)) }
+}
+
+/// When a waiting read asks its leases again, and when it stops waiting.
+#[derive(Clone, Copy)]
+pub(super) struct LeaseWait {
+    pub retry_ms: u64,
+    pub timeout_ms: u64,
+}
+
+pub(super) fn block_on_values(cx: &mut Ctx<'_>, keys: &[Key<'_>], wait: LeaseWait) -> Outcome {
+    cx.block_on_keys(BlockingWait {
+        retry_ms: Some(wait.retry_ms),
+        keys,
+        blocked_on: BlockedOn::Value,
+        timeout_ms: Some(wait.timeout_ms),
+        timeout_reply: Reply::null,
+        words: None,
+    })
+}
+
+/// What the connection's earlier waits have left of the rule's `lease-wait`.
+pub(super) fn wait_budget_ms(cx: &Ctx<'_>, rule: &Rule) -> u64 {
+    let spent_ms =
+        cx.session.leases.waiting_since_ms.map_or(0, |since| cx.engine.clock.steady_ms().saturating_sub(since));
+    (lease_wait(&rule.policy).as_millis() as u64).saturating_sub(spent_ms)
+}
+
+/// Whether a read may wait for a lease. A forwarding node decides that itself for its clients.
+pub(super) fn may_wait(cx: &Ctx<'_>, key: Key<'_>, rule: &Rule) -> bool {
+    let session = &cx.session;
+    let delays_nothing = || session.may_wait_for(key.place.hash) && is_last_or_repeated(cx, key);
+    if session.in_transaction() {
+        return false;
+    }
+    session.is_forwarder()
+        || session.leases.may_await && wait_budget_ms(cx, rule) > 0 && (rule.policy.lease_blocking || delays_nothing())
+}
+
+/// Whether nothing has arrived behind the request, or something that probably names the same key. A wait then is worth
+/// its cost. The connection looks closely at what has arrived, and ends the wait if it would delay anything else.
+fn is_last_or_repeated(cx: &Ctx<'_>, key: Key<'_>) -> bool {
+    /// The bytes before the first key in a request with a short name.
+    const HEADERS_MAX: usize = 40;
+    let behind = cx.words.behind();
+    behind.is_empty() || (0..HEADERS_MAX.min(behind.len())).any(|at| behind[at..].starts_with(key.bytes))
+}

@@ -1,0 +1,353 @@
+//! The loads of one key that have not ended with a write, and which of the coming writes may be outdated.
+//!
+//! Client A misses and reads the database. An editor changes the row and purges the key. B misses and reads the new row. Two
+//! writes follow, in either order and perhaps on any connection, and A's must not stay. So a purge *outdates* the open loads,
+//! and the key is *in doubt* for as long as these may run. A write in that time is judged by its connection:
+//!
+//! | The connection has | The value |
+//! |---|---|
+//! | only a load from after the purge | stays |
+//! | only an outdated load | is discarded |
+//! | both or neither, or a pool lends it | is discarded while a write is *owed*, or no load from after the purge is open |
+//!
+//! Each outdated load owes one write. A write of the last kind may as well have been B's. So B's load is no longer trusted, and
+//! owes a write too. That debt grows only once, because a load that finds no row never writes, and its key would stay empty.
+
+use super::LOAD_MS_MAX;
+
+/// The most loads that are listed for a key without a rule, and for one with a rule. Older ones are only counted.
+const UNRULED_LOADS_MAX: usize = 8;
+const RULED_LOADS_MAX: usize = 64;
+
+/// The most writes that a group of loads owes. Many open loads are more likely those of a row that does not exist.
+const OWED_WRITES_MAX: u32 = 4;
+
+/// The rule that follows the loads of a key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MissRule {
+    /// Tells it from other rules. Not 0.
+    pub id: usize,
+    /// How long a load may take.
+    pub load_ms_max: u64,
+}
+
+impl MissRule {
+    pub(super) const NONE: MissRule = MissRule { id: 0, load_ms_max: LOAD_MS_MAX as u64 };
+}
+
+/// How a client has read a missing string, which decides whether a lease would hold it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum MissReader {
+    /// Any other command, and all in transactions and scripts.
+    #[default]
+    Other,
+    Get,
+    Mget,
+}
+
+/// A read that has found no value.
+#[derive(Clone, Copy, Debug)]
+pub struct OpenLoad {
+    /// The id of its connection, or 0 if that is unknown.
+    pub client: u64,
+    /// Unix time in milliseconds.
+    pub since_ms: u64,
+    /// Its place in the order of leases and invalidations, if it has one.
+    pub token: Option<u64>,
+    /// Whether its command takes no lease. A read with a lease that follows on the connection is the same load.
+    pub is_look: bool,
+    /// How many reads it stands for.
+    count: u32,
+    /// Whether it began after the last purge, and no discarded write may have been its own.
+    is_trusted: bool,
+}
+
+impl OpenLoad {
+    pub fn new(client: u64, since_ms: u64) -> OpenLoad {
+        OpenLoad { client, since_ms, token: None, is_look: false, count: 1, is_trusted: true }
+    }
+}
+
+/// What a write was for the loads of its key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Answer {
+    /// Whether a load was open.
+    pub ends_load: bool,
+    /// 1 for the first write since the key was last missed.
+    pub rank: u64,
+    /// How long ago the writer's connection missed the key, if it did.
+    pub own_ms: Option<u64>,
+    /// Whether only other connections are known to have missed it.
+    pub is_for_others: bool,
+}
+
+/// The commands that fill a collection together, as far as they have come.
+#[derive(Clone, Copy, Debug)]
+pub struct CollectionFill {
+    pub client: Option<u64>,
+    /// Whether it began on another connection than the misses, and so may go on on any.
+    pub is_pooled: bool,
+    pub began_ms: u64,
+    /// When it last added elements. `None` once it is complete.
+    pub grown_ms: Option<u64>,
+}
+
+/// The misses of a key up to a write, and the writes that follow before the next miss.
+#[derive(Debug, Default)]
+pub(crate) struct MissRound {
+    pub first_miss_ms: u64,
+    pub misses: u64,
+    pub writes: u64,
+    /// The time from the first miss to the first write.
+    pub took_ms: u64,
+    /// How long the first writer's own load took, if it had one.
+    pub own_ms: Option<u64>,
+    /// The highest of its readers.
+    pub reader: MissReader,
+    /// The client that deleted the key during the load.
+    pub deleted_by: Option<u64>,
+    /// The writes that are in the advisor's statistics, and when the latest one came.
+    pub counted: u64,
+    pub counted_ms: u64,
+}
+
+#[derive(Debug)]
+struct Doubt {
+    /// When the last of the outdated loads began.
+    since_ms: u64,
+    owed_writes: u32,
+    has_grown: bool,
+}
+
+/// An integer that was discarded, with its expiry as Unix time in milliseconds.
+type DiscardedInteger = (i64, Option<u64>);
+
+/// The open loads of a key. Times are Unix times in milliseconds.
+#[derive(Debug, Default)]
+pub struct OpenMiss {
+    rule: MissRule,
+    /// Oldest first.
+    loads: Vec<OpenLoad>,
+    doubt: Option<Doubt>,
+    pub(crate) round: MissRound,
+    /// What the last write was, until someone takes it.
+    pub last_answer: Option<Answer>,
+    pub fill: Option<CollectionFill>,
+    /// The last discarded value, if an increment may still prove it to be a counter.
+    pub discarded_integer: Option<DiscardedInteger>,
+}
+
+impl OpenMiss {
+    /// Adds a load. Look-ups from before a rule took over are forgotten.
+    pub fn open(&mut self, rule: MissRule, load: OpenLoad) {
+        let now_ms = load.since_ms;
+        if !self.has_rule() && rule != MissRule::NONE {
+            *self = OpenMiss {
+                round: MissRound { reader: self.round.reader, ..MissRound::default() },
+                ..OpenMiss::default()
+            };
+        }
+        self.rule = rule;
+        self.forget_ended(now_ms);
+        if self.round.writes > 0 || self.round.misses == 0 || !self.is_recent(self.round.first_miss_ms, now_ms) {
+            self.round = MissRound { first_miss_ms: now_ms, ..MissRound::default() };
+        }
+        self.round.misses += 1;
+        if !load.is_look {
+            self.loads.retain(|look| !(look.is_look && look.is_trusted && look.client == load.client));
+        }
+        if self.loads.len() >= if self.has_rule() { RULED_LOADS_MAX } else { UNRULED_LOADS_MAX } {
+            let oldest = self.loads.remove(0);
+            let next = &mut self.loads[0];
+            next.count = next.count.saturating_add(oldest.count);
+            next.client = 0;
+            next.is_look = false;
+            next.token = if oldest.is_trusted { oldest.token } else { next.token };
+        }
+        self.loads.push(load);
+    }
+
+    /// Counts a write as the end of a load: its connection's own, one whose connection is unknown, or else the newest. So one
+    /// that never writes runs out, even on a busy key.
+    pub fn answer(&mut self, client: u64, now_ms: u64) -> Answer {
+        self.forget_ended(now_ms);
+        let own = self.newest(|load| load.client == client && client != 0);
+        let mut answer = Answer {
+            ends_load: !self.loads.is_empty(),
+            rank: self.round.writes + 1,
+            own_ms: own.map(|at| now_ms.saturating_sub(self.loads[at].since_ms)),
+            is_for_others: false,
+        };
+        answer.is_for_others = own.is_none() && self.loads.iter().any(|load| load.client != 0);
+        let unknown = || self.newest(|load| load.client == 0 && load.is_trusted);
+        if let Some(at) = own.or_else(unknown).or_else(|| self.newest(|_| true)) {
+            self.close(at);
+        }
+        if self.round.writes == 0 {
+            self.round.took_ms = now_ms.saturating_sub(self.round.first_miss_ms);
+            self.round.own_ms = answer.own_ms;
+        }
+        self.round.writes += 1;
+        self.discarded_integer = None;
+        self.last_answer = Some(answer);
+        answer
+    }
+
+    /// How long the first of the latest loads took, if its connection has brought the write.
+    pub fn first_load_ms(&self) -> Option<u64> {
+        self.round.own_ms
+    }
+
+    /// The key was purged, so the open loads may have read an old value.
+    pub fn outdate(&mut self, now_ms: u64) {
+        self.forget_ended(now_ms);
+        self.discarded_integer = None;
+        let Some(since_ms) = self.loads.iter().map(|load| load.since_ms).max() else { return };
+        let owed_before = self.doubt.as_ref().map_or(0, |doubt| doubt.owed_writes);
+        let owed_writes = (owed_before + self.distrust_all()).min(2 * OWED_WRITES_MAX);
+        self.doubt = Some(Doubt { since_ms, owed_writes, has_grown: false });
+    }
+
+    /// Whether a value that is written now may have been loaded before a purge. `client` is `None` if the connection does
+    /// not tell whose value it is.
+    pub fn is_outdated(&self, client: Option<u64>, now_ms: u64) -> bool {
+        let Some(doubt) = self.doubt.as_ref().filter(|doubt| self.is_recent(doubt.since_ms, now_ms)) else {
+            return false;
+        };
+        match self.trust_in(client, now_ms) {
+            Some(is_trusted) => !is_trusted,
+            None => doubt.owed_writes > 0 || !self.open_loads(now_ms).any(|load| load.is_trusted),
+        }
+    }
+
+    /// Counts a write that [`OpenMiss::is_outdated`], and that is not stored.
+    pub fn discard(&mut self, client: Option<u64>, now_ms: u64) {
+        self.forget_ended(now_ms);
+        let is_certain = self.trust_in(client, now_ms).is_some();
+        let own = self.loads.iter().position(|load| !load.is_trusted && Some(load.client) == client);
+        if let Some(at) = own.or_else(|| self.loads.iter().position(|load| !load.is_trusted)) {
+            self.close(at);
+        }
+        let distrusted = if is_certain { 0 } else { self.distrust_all() };
+        if let Some(doubt) = &mut self.doubt {
+            doubt.owed_writes = doubt.owed_writes.saturating_sub(1);
+            if distrusted > 0 && !std::mem::replace(&mut doubt.has_grown, true) {
+                doubt.owed_writes += distrusted;
+            }
+        }
+    }
+
+    /// Whether readers have a reason to wait: a trusted load is open, or the next one would not be trusted yet.
+    pub fn is_worth_waiting(&self, now_ms: u64) -> bool {
+        self.open_loads(now_ms).any(|load| load.is_trusted && !load.is_look)
+            || self.doubt.as_ref().is_some_and(|doubt| doubt.has_grown && doubt.owed_writes > 0)
+    }
+
+    /// Whether a connection has only outdated loads, while another has begun a load since the purge.
+    pub fn is_superseded(&self, client: u64, now_ms: u64) -> bool {
+        self.is_in_doubt(now_ms)
+            && self.trust_in(Some(client), now_ms) == Some(false)
+            && self.open_loads(now_ms).any(|load| load.is_trusted && !load.is_look)
+    }
+
+    /// Whether a write would answer a miss.
+    pub fn has_loads(&self, now_ms: u64) -> bool {
+        self.open_loads(now_ms).next().is_some()
+    }
+
+    pub fn load_count(&self, now_ms: u64) -> u64 {
+        self.open_loads(now_ms).map(|load| u64::from(load.count)).sum()
+    }
+
+    pub fn has_load_of(&self, client: u64, now_ms: u64) -> bool {
+        self.open_loads(now_ms).any(|load| load.client == client)
+    }
+
+    pub fn is_in_doubt(&self, now_ms: u64) -> bool {
+        self.doubt.as_ref().is_some_and(|doubt| self.is_recent(doubt.since_ms, now_ms))
+    }
+
+    /// The token of the oldest load that is trusted.
+    pub fn oldest_token(&self, now_ms: u64) -> Option<u64> {
+        self.open_loads(now_ms).filter(|load| load.is_trusted).find_map(|load| load.token)
+    }
+
+    /// Whether a rule follows the key. If not, its loads are only look-ups.
+    pub fn has_rule(&self) -> bool {
+        self.rule.id != 0
+    }
+
+    pub(super) fn rule_id(&self) -> usize {
+        self.rule.id
+    }
+
+    /// Whether it no longer influences any decision.
+    pub(super) fn is_over(&self, now_ms: u64) -> bool {
+        let is_filling = self.fill.is_some_and(|fill| self.is_recent(fill.began_ms, now_ms));
+        let is_loading = self.has_loads(now_ms) && (self.has_rule() || self.round.expects_writes(now_ms));
+        !is_loading && !is_filling && !self.is_in_doubt(now_ms)
+    }
+
+    /// Keys with a lower worth are dropped first.
+    pub(super) fn worth(&self, now_ms: u64) -> (bool, bool, u64, u64) {
+        (self.is_in_doubt(now_ms), self.has_loads(now_ms), self.round.misses, self.round.first_miss_ms)
+    }
+
+    /// Whether a load that began then may still run. The clock may have been set back.
+    fn is_recent(&self, since_ms: u64, now_ms: u64) -> bool {
+        now_ms.abs_diff(since_ms) < self.rule.load_ms_max
+    }
+
+    fn open_loads(&self, now_ms: u64) -> impl Iterator<Item = &OpenLoad> {
+        self.loads.iter().filter(move |load| self.is_recent(load.since_ms, now_ms))
+    }
+
+    /// Whether the loads of a connection are trusted, if it has any and they agree.
+    fn trust_in(&self, client: Option<u64>, now_ms: u64) -> Option<bool> {
+        let mut own = self.open_loads(now_ms).filter(|load| Some(load.client) == client);
+        let is_trusted = own.next()?.is_trusted;
+        own.all(|load| load.is_trusted == is_trusted).then_some(is_trusted)
+    }
+
+    /// The position of the newest of some loads. Trusted ones are newer than all others.
+    fn newest(&self, is_wanted: impl Fn(&OpenLoad) -> bool) -> Option<usize> {
+        self.loads.iter().rposition(is_wanted)
+    }
+
+    fn close(&mut self, at: usize) {
+        self.loads[at].count -= 1;
+        if self.loads[at].count == 0 {
+            self.loads.remove(at);
+        }
+    }
+
+    /// Returns the number of writes that the loads owe which were trusted so far.
+    fn distrust_all(&mut self) -> u32 {
+        let mut owed: u32 = 0;
+        for load in &mut self.loads {
+            if std::mem::take(&mut load.is_trusted) {
+                owed = owed.saturating_add(load.count);
+            }
+        }
+        owed.min(OWED_WRITES_MAX)
+    }
+
+    fn forget_ended(&mut self, now_ms: u64) {
+        let load_ms_max = self.rule.load_ms_max;
+        self.loads.retain(|load| now_ms.abs_diff(load.since_ms) < load_ms_max);
+        if !self.is_in_doubt(now_ms) {
+            self.doubt = None;
+        }
+    }
+}
+
+impl MissRound {
+    /// How long after a write the next one may be a duplicate, at least.
+    pub const DUPLICATE_WAIT_MS: u64 = 1000;
+
+    /// Whether a write now may still come from one of its misses.
+    pub fn expects_writes(&self, now_ms: u64) -> bool {
+        let written_ms = self.counted_ms.max(self.first_miss_ms + self.took_ms);
+        self.writes == 0 || now_ms <= written_ms + Self::DUPLICATE_WAIT_MS.max(2 * self.took_ms)
+    }
+}
