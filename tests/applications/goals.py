@@ -12,10 +12,13 @@ HERD_SHARE_MAX = 0.25
 LATENCIES = {"median": (0.5, 1.5, 3), "p99": (0.99, 2, 50)}
 
 # The only goals that may be missed, by setup and goal.
+TIMESTAMPS = "cachalot invalidates by writing timestamps, so the reads after an edit are hits to the server"
+UNCACHED = "WordPress sends some quick queries of each page without asking the cache"
 KNOWN_LIMITS = {
-    ("wagtail-cachalot", "herd after edit"): (
-        "cachalot invalidates by writing timestamps, so the reads after an edit are hits to the server"
-    ),
+    ("wagtail-cachalot", "herd after edit"): TIMESTAMPS,
+    ("wagtail-cachalot", "slow queries after edit"): TIMESTAMPS,
+    ("wordpress", "herd after flush"): f"{UNCACHED}, and each request looks up missing options",
+    ("wordpress", "herd after edit"): UNCACHED,
 }
 
 
@@ -56,8 +59,10 @@ def _herds(result: Totals, redis: Totals) -> Iterator[tuple[str, str]]:
     if result.target == DEFAULTS:
         return
     for phase in HERDS:
-        if phase in result.phases and result.excess_queries(phase) > HERD_SHARE_MAX * redis.excess_queries(phase):
-            yield f"herd after {phase}", f"{result.excess_queries(phase)}, against {redis.excess_queries(phase)}"
+        if phase in result.phases:
+            for goal, count in (("herd", Totals.excess_queries), ("slow queries", Totals.excess_slow_queries)):
+                if count(result, phase) > HERD_SHARE_MAX * count(redis, phase):
+                    yield f"{goal} after {phase}", f"{count(result, phase)}, against {count(redis, phase)}"
 
 
 def _latencies(result: Totals, redis: Totals) -> Iterator[tuple[str, str]]:

@@ -49,7 +49,7 @@ class Site:
         self._application.create()
 
     def run_targets(self, seed: int) -> Iterator[Run]:
-        with self._serving(REDIS_SERVER) as node, self._capturing(node, seed):
+        with self._serving(REDIS_SERVER) as node:
             yield self._run(REDIS, node, seed, [])
         with self._serving(LARDER) as node:
             defaults = self._run(DEFAULTS, node, seed, [])
@@ -71,7 +71,7 @@ class Site:
             yield node
 
     @contextlib.contextmanager
-    def _capturing(self, node: Node, seed: int) -> Iterator[None]:
+    def _capturing(self, node: Node, name: str) -> Iterator[None]:
         with Children() as children:
             if folder := self._options.capture:
                 children.start("monitor", REDIS_CLI, "-p", node.port, "MONITOR")
@@ -79,7 +79,7 @@ class Site:
             yield
             if folder:
                 folder.mkdir(parents=True, exist_ok=True)
-                shutil.copy(children.folder / "monitor.log", folder / f"{self._setup}-{seed}.txt")
+                shutil.copy(children.folder / "monitor.log", folder / f"{self._setup}-{name}.txt")
 
     def _run(self, target: str, node: Node, seed: int, rules: list[str]) -> Run:
         def announce(step: str) -> None:
@@ -90,7 +90,8 @@ class Site:
         rejected = advice.paste(REDIS_CLI, node, rules)
         start = time.monotonic()
         workload = Workload(self._application, self._versions, self._proxy, node, seed, announce)
-        phases = workload.run(self._options.phases)
+        with self._capturing(node, f"{target.split()[0].lower()}-{seed}"):
+            phases = workload.run(self._options.phases)
         seconds = time.monotonic() - start
         return Run(self._setup, target, seed, phases, seconds, "" if target == REDIS else advice.ask(node), rejected)
 
@@ -114,7 +115,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--phases", nargs="+", choices=PHASES, default=PHASES, help="by default all")
     parser.add_argument("--adapter", action="store_true", help="add a target with Larder's Django backend")
     parser.add_argument("--rule", action="append", metavar="COMMAND", help="add a target with these CACHE.RULE lines")
-    parser.add_argument("--capture", type=Path, metavar="FOLDER", help="save what MONITOR shows on Redis")
+    parser.add_argument("--capture", type=Path, metavar="FOLDER", help="save what MONITOR shows")
     parser.add_argument("--json", action="store_true", help="print every measurement as JSON")
     options = parser.parse_args()
     for setup in options.setups:

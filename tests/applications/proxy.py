@@ -28,6 +28,12 @@ class Delay:
     # Counts the replies that were held.
     held: threading.Semaphore = field(default_factory=lambda: threading.Semaphore(0))
 
+    def take_count(self) -> int:
+        count = 0
+        while self.held.acquire(blocking=False):
+            count += 1
+        return count
+
     def hold(self) -> None:
         self.held.release()
         if self.release:

@@ -21,7 +21,7 @@ COLUMNS = [
     "p99, ms",
     "Advice left",
 ]
-LEGEND = "Herds: the queries beyond those of one visitor in each herd's place, whose queries are in parentheses."
+LEGEND = "Herds: the queries beyond those of one visitor in each herd's place, and in parentheses the slow ones."
 
 
 def markdown(results: list[Totals], misses: list[Miss]) -> str:
@@ -55,7 +55,7 @@ def as_json(runs: list[Run], misses: list[Miss]) -> str:
 def _row(result: Totals) -> list[str]:
     row = [result.setup, result.target]
     for phase in HERDS:
-        row.append(f"{result.excess_queries(phase)} ({result.queries_alone(phase)})" if phase in result.phases else "")
+        row.append(_herd(result, phase) if phase in result.phases else "")
     faults: Counter[str] = Counter()
     for phase in result.phases:
         faults.update(result.faults(phase))
@@ -66,6 +66,10 @@ def _row(result: Totals) -> list[str]:
         row += [""] * 3
     row.append(str(sum(len(advice.left_to_do(run.advice)) for run in result.runs)) if result.target == ADVISED else "")
     return row
+
+
+def _herd(result: Totals, phase: str) -> str:
+    return f"{result.excess_queries(phase)} ({result.excess_slow_queries(phase)})"
 
 
 def _miss(miss: Miss) -> str:

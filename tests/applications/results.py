@@ -60,6 +60,9 @@ class Totals:
     def excess_queries(self, phase: str) -> int:
         return max(0, self.queries(phase) - self.queries_alone(phase))
 
+    def excess_slow_queries(self, phase: str) -> int:
+        return sum(tally.excess_slow_queries for tally in self.tallies(phase))
+
     def calm_ms(self, quantile: float) -> float:
         seconds = sorted(value for tally in self.tallies("calm") for value in tally.seconds)
         return 1000 * seconds[math.ceil(quantile * len(seconds)) - 1] if seconds else math.inf

@@ -25,6 +25,8 @@ class Tally:
     queries: list[int] = field(default_factory=list)
     # The queries of one visitor in a herd's place.
     queries_alone: int = 0
+    # The slow queries of all herds, beyond those of one visitor in the place of each.
+    excess_slow_queries: int = 0
 
 
 class Visitors:

@@ -66,14 +66,17 @@ class Workload:
             if "calm" in phases:
                 self._calm()
             # In this order, an edit meets content that was cached just before, and that does not expire in its herd.
+            slow_alone = {}
             for name in herds:
                 tally = self._enter(name, "one visitor")
-                tally.queries_alone = self._herd(name, 1)
+                tally.queries_alone, slow_alone[name] = self._herd(name, 1)
             for _ in range(ROUNDS):
                 for name in herds:
                     size = self._random.randint(HERD_VISITORS_MIN, VISITORS_MAX)
                     tally = self._enter(name, f"{size} visitors")
-                    tally.queries.append(self._herd(name, size))
+                    queries, slow = self._herd(name, size)
+                    tally.queries.append(queries)
+                    tally.excess_slow_queries += max(0, slow - slow_alone[name])
             if herds:
                 self._visitors.check_sessions()
             if "race" in phases:
@@ -126,8 +129,8 @@ class Workload:
     def _popular_page(self) -> int:
         return self._random.choices(PAGES, POPULARITY)[0]
 
-    def _herd(self, cause: str, size: int) -> int:
-        """Returns the visitors' queries."""
+    def _herd(self, cause: str, size: int) -> tuple[int, int]:
+        """Returns the visitors' queries, and the slow ones among them."""
         if cause == "expiry":
             time.sleep(TTL_SECONDS + 0.1)
         elif cause == "flush":
@@ -135,9 +138,10 @@ class Workload:
         else:
             self._visitors.edit(self._slow_page)
         queries = self._proxy.queries
-        with self._proxy.delaying(Delay(self._slow_text)):
+        delay = Delay(self._slow_text)
+        with self._proxy.delaying(delay):
             _finish(self._arrive(size, HERD_ARRIVAL_SECONDS))
-        return self._proxy.queries - queries
+        return self._proxy.queries - queries, delay.take_count()
 
     def _race(self) -> None:
         self._visitors.flush(self._cache)
