@@ -1,6 +1,6 @@
 """Runs a shop on Redis, on Larder without a rule, and on Larder with the rule of docs/guides/frameworks.md.
 
-Prints the tables of that guide, and exits with 1 if the rule misses a goal beyond its known limits.
+Prints tables, and exits with 1 if the rule misses a goal beyond its known limits.
 The goals apply to all seeds together.
 
 With --adapters, it compares plain code on Redis with the adapters on Larder without a rule. Both then cache 404s.

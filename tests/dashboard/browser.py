@@ -171,7 +171,7 @@ def photograph(browser, name, client, admin_port, read, last_section):
         page.locator("#pause").dispatch_event("click")
     for screen, page in pages.items():
         expect(page.locator("#state")).to_have_text("● ready")
-        expect(page.locator(".plot:visible")).to_have_count(8)
+        expect(page.locator(".plot:visible")).to_have_count(9)
         last = page.locator("#prefixes" if screen else last_section).bounding_box()
         clip = {"x": 0, "y": 0, "width": page.viewport_size["width"], "height": last["y"] + last["height"] + 10}
         page.screenshot(path=FOLDER / f"{name}{screen}.png", full_page=True, clip=clip)

@@ -46,6 +46,8 @@ const COLUMNS: &[HistoryColumn] = &[
     ("p99", |sample| json!(sample.slowest_percent)),
     ("errors", |sample| rounded(sample.errors)),
     ("error_kinds", |sample| json!(sample.error_kinds)),
+    ("loads", |sample| rounded(sample.loads)),
+    ("duplicate_loads", |sample| rounded(sample.duplicate_loads)),
     ("origin_requests", |sample| rounded(sample.origin_requests)),
     ("spared", |sample| rounded(sample.spared_reads)),
     ("loaded", |sample| rounded(sample.loaded_keys)),

@@ -37,6 +37,9 @@ pub struct Sample {
     /// Failed requests, and the most frequent error codes.
     pub errors: f64,
     pub error_kinds: Vec<String>,
+    /// The values that were loaded after a miss, and those among them that another client had loaded too.
+    pub loads: f64,
+    pub duplicate_loads: f64,
     /// Requests to all origins, the keys that they loaded, and the reads that needed no load.
     pub origin_requests: f64,
     pub loaded_keys: f64,
@@ -57,6 +60,8 @@ struct Counters {
     expired: u64,
     input_bytes: u64,
     output_bytes: u64,
+    first_loads: u64,
+    duplicate_loads: u64,
     latency: Distribution,
     failures: Failures,
     /// The statistics of each origin, by its name.
@@ -75,6 +80,8 @@ impl Counters {
             expired: keys.expired,
             input_bytes: traffic.input_bytes,
             output_bytes: traffic.output_bytes,
+            first_loads: engine.store.activity.first_loads.get(),
+            duplicate_loads: engine.store.activity.duplicate_loads.get(),
             latency: engine.stats.total_latency(),
             failures: Failures::of_requests(engine),
             origins: engine.features.loader.iter().flat_map(|loader| loader.stats()).collect(),
@@ -130,6 +137,8 @@ impl History {
                 slowest_percent: percentile(99.0),
                 errors: failures.count() as f64 / seconds,
                 error_kinds: failures.leading_kinds().into_iter().map(|(kind, _)| kind).collect(),
+                loads: rate(now.first_loads + now.duplicate_loads, last.first_loads + last.duplicate_loads),
+                duplicate_loads: rate(now.duplicate_loads, last.duplicate_loads),
                 origin_requests: origins.iter().map(|(_, stats)| stat(stats, "requests") as f64 / seconds).sum(),
                 loaded_keys: origins.iter().map(|(_, stats)| stat(stats, "loads") as f64 / seconds).sum(),
                 spared_reads: origins.iter().map(|(_, stats)| spared_reads(stats) as f64 / seconds).sum(),

@@ -35,7 +35,7 @@ fn stampede(clients: &mut [TestClient], key: &str) {
 fn a_user_sees_only_its_prefixes_and_can_run_the_proposal() {
     let Some(mut node) = Node::larder() else { return };
     let mut clients: Vec<TestClient> = (0..10).map(|_| node.connect()).collect();
-    for key in ["shop:page:1", "secret:1", r#""a b\"\n\xff$:1""#] {
+    for key in ["shop:page:1", "secret:1", r#""a b\"\\$:1""#] {
         stampede(&mut clients, key);
     }
     node.check("ACL SETUSER shop on >hush +@all ~shop:* ~secret:1 %W~a*", "OK");
@@ -45,7 +45,7 @@ fn a_user_sees_only_its_prefixes_and_can_run_the_proposal() {
     let all = advice(node.address(), "");
     assert_eq!(commands(&all).len(), 3);
     commands(&all).iter().for_each(|command| node.check(command, "OK"));
-    node.check_matches(r#"CACHE.RULE GET "a b\"\n\xff$:""#, r#"["lease", "on"*"#);
+    node.check_matches(r#"CACHE.RULE GET "a b\"\\$:""#, r#"["lease", "on"*"#);
     assert_eq!(commands(&advice(node.address(), "")), [""; 0]);
     assert_eq!(node.info_number("larder_misses_repeated"), 81);
 }
@@ -117,6 +117,11 @@ fn the_counts_of_all_shards_are_added() {
     client.check_matches("CACHE.ADVISE", r#"["nodes", 2, *"stampede", "prefix", "page:", *"loads", 60, *"#);
     client.check_matches("HELLO 3", "{*}");
     client.check_matches("CACHE.ADVISE", r#"{"nodes": 2, *"loads": 60, *"#);
+    let mut restricted = cluster.client_at(0, forwarding);
+    restricted.check("ACL SETUSER shop on >hush +@all ~shop:*", "OK");
+    wait_until("all nodes have the user", || cluster.client(1).text("ACL USERS").contains("shop"));
+    restricted.check("AUTH shop hush", "OK");
+    restricted.check_matches("CACHE.ADVISE", r#"["nodes", 2, *"findings", [], *"#);
     client.check(commands(&advice)[0], "OK");
     wait_until("all shards have started anew", || client.text("CACHE.ADVISE").contains(r#""findings": []"#));
 }

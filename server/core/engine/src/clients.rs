@@ -101,6 +101,8 @@ pub struct Client {
     leases: Mutex<Vec<LeasedKey>>,
     /// The client for whose lease it waits in full, or 0.
     pub awaited_holder: AtomicU64,
+    /// Whether it counts among the waiting connections of its host.
+    pub awaits_lease: AtomicBool,
     pub pool_probe: Mutex<PoolProbe>,
     /// Whether it still has to authenticate.
     pub awaits_login: AtomicBool,
@@ -251,6 +253,7 @@ impl Client {
             last_write_offset: AtomicU64::new(0),
             leases: Mutex::default(),
             awaited_holder: AtomicU64::new(0),
+            awaits_lease: AtomicBool::new(false),
             pool_probe: Mutex::default(),
             awaits_login: AtomicBool::new(false),
             tls: ClientTls::default(),

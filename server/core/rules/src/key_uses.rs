@@ -28,7 +28,7 @@ impl KeyUse {
                  increment. Choose a prefix that leaves them out."
             }
             KeyUse::Session => {
-                "Keys of this rule are named like sessions. The rule may end a session early, or serve an expired one. \
+                "Keys of this rule hold sessions. The rule may end a session early, or serve an expired one. \
                  Choose a prefix that leaves them out."
             }
             KeyUse::ConditionalFill => {
@@ -36,13 +36,6 @@ impl KeyUse {
                  them alone. Protect them with stale-while-revalidate."
             }
         }
-    }
-
-    /// Whether web frameworks give such a name to sessions.
-    pub fn is_session_name(key: &[u8]) -> bool {
-        let is_session =
-            |word: &[u8]| ["sess", "session", "sessions"].iter().any(|name| word.eq_ignore_ascii_case(name.as_bytes()));
-        key.split(|byte| !byte.is_ascii_alphabetic()).any(is_session)
     }
 }
 

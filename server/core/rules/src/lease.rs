@@ -69,7 +69,7 @@ pub struct LoadLease {
     first_until_ms: Option<u64>,
     /// Whether the holder reports the end of its load, with its token.
     is_explicit: bool,
-    /// How long the key's last load took, unless a later one has failed.
+    /// How long the slowest of the key's last loads took, unless a later one has failed.
     pub usual_ms: Option<u64>,
     turns: Turns,
     /// Until when an ordinary client that got nil may write the key. The lease stays until then, to hear of purges.
@@ -122,6 +122,8 @@ pub struct LeaseRequest {
 pub enum Sharing {
     /// One caller at a time, for all that is known. A pool may lend it to the next.
     Exclusive,
+    /// The same, and a read of a key that the connection is loading is known to come from the next.
+    Lent,
     /// Several callers of one client at once.
     Shared,
     /// The clients of another node, which tells them apart.
@@ -301,7 +303,9 @@ impl LoadLease {
     /// A value is about to be stored. Returns how long its load took, if the lease is held.
     pub fn write(&mut self, now_ms: u64) -> Option<u64> {
         let took_ms = (self.state == LeaseState::Held).then(|| now_ms.saturating_sub(self.since_ms));
-        self.usual_ms = took_ms.or(self.usual_ms);
+        // One quick load does not show that the next will be quick.
+        let faded_ms = self.usual_ms.map_or(0, |usual_ms| usual_ms - usual_ms / 4);
+        self.usual_ms = took_ms.map(|took_ms| took_ms.max(faded_ms)).or(self.usual_ms);
         took_ms
     }
 
@@ -322,6 +326,11 @@ impl LoadLease {
     /// Whether the key was purged since the last call.
     pub fn take_purge(&mut self) -> bool {
         std::mem::take(&mut self.is_purged)
+    }
+
+    /// Whether another reader has asked for the key during its load.
+    pub fn is_contended(&self) -> bool {
+        self.state == LeaseState::Held && self.asked_ms > self.since_ms
     }
 
     /// Whether a client has been asked to load the key since it was last written or purged.
@@ -353,8 +362,7 @@ impl LoadLease {
     /// leases that are over, and then those that no second reader has asked for. `None` for the node's own.
     pub fn eviction_rank(&self, now_ms: u64) -> Option<(usize, (bool, bool, u64))> {
         let is_running = !self.is_timed_out(now_ms);
-        let is_contended = self.state == LeaseState::Held && self.asked_ms > self.since_ms;
-        (self.rule_id != 0 || !is_running).then_some((self.rule_id, (is_running, is_contended, self.asked_ms)))
+        (self.rule_id != 0 || !is_running).then_some((self.rule_id, (is_running, self.is_contended(), self.asked_ms)))
     }
 
     /// Whether the lease with this token is still held. No other client has been asked to load since.

@@ -10,6 +10,15 @@ const SLOTS: usize = 1 << 16;
 #[derive(Debug, Default)]
 pub struct LoadTimes(OnceLock<Box<[AtomicU32]>>);
 
+/// The part of a key that its earlier versions had too, if it ends with a timestamp. WordPress and Rails make new keys after each edit.
+pub fn unversioned(key: &[u8]) -> Option<&[u8]> {
+    const DIGITS_MIN: usize = 16;
+    let version = key.iter().rev().take_while(|byte| byte.is_ascii_digit() || b". ".contains(byte));
+    let (name, version) = key.split_at(key.len() - version.count());
+    // An id can be as long, but follows a short name.
+    (version.len() >= DIGITS_MIN && name.len() >= 2 * DIGITS_MIN).then_some(name)
+}
+
 impl LoadTimes {
     pub fn record(&self, hash: u64, took_ms: u64) {
         let slots = self.0.get_or_init(|| (0..SLOTS).map(|_| AtomicU32::new(0)).collect());

@@ -113,27 +113,36 @@ pub struct RuleStats {
     pub loads: LoadLimiter,
     pub breaker: CircuitBreaker,
     pub uses: KeyUses,
-    /// Until when its clients count as pooled, in milliseconds of a monotonic clock.
-    pooled_until_ms: AtomicU64,
+    /// A write has answered the nil of another connection, so a connection does not tell whose value it brings.
+    pub pooled_fills: RecentSign,
+    /// A connection has got nil for a key twice, and each nil has had its write. So the second read was not the loader's.
+    pub lent_connections: RecentSign,
+    /// When a write last ended a load that others had asked for, in milliseconds of a monotonic clock.
+    pub woken_ms: AtomicU64,
     /// Until when a load may run that began before the last flush, clear or search by pattern, on the same clock.
     pub purged_until_ms: AtomicU64,
+}
+
+/// Something that the clients of a rule have done in the last ten minutes. Times are milliseconds of a monotonic clock.
+#[derive(Debug, Default)]
+pub struct RecentSign {
+    until_s: AtomicU64,
+}
+
+impl RecentSign {
+    pub fn note(&self, now_ms: u64) {
+        larder_base::store_if_changed!(self.until_s, now_ms / 1000 + 600);
+    }
+
+    pub fn is_recent(&self, now_ms: u64) -> bool {
+        now_ms / 1000 < self.until_s.load(Relaxed)
+    }
 }
 
 impl RuleStats {
     /// Tells the rule from others. Not 0.
     pub fn id(&self) -> usize {
         std::ptr::from_ref(self).addr()
-    }
-
-    /// Notes that a write has answered the nil of another connection, as happens in a pool.
-    pub fn note_pooled_fill(&self, now_ms: u64) {
-        const MEMORY_S: u64 = 600;
-        larder_base::store_if_changed!(self.pooled_until_ms, (now_ms / 1000 + MEMORY_S) * 1000);
-    }
-
-    /// Whether that has happened lately, so that a connection does not tell whose value it brings.
-    pub fn has_pooled_clients(&self, now_ms: u64) -> bool {
-        now_ms < self.pooled_until_ms.load(Relaxed)
     }
 
     /// Records a GET that waited on this node while another node's key was loading.

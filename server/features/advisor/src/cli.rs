@@ -1,9 +1,10 @@
 //! `larder advise`: the findings for a node, or for all shards of its cluster.
 
+use crate::advice::{self, Advice, Note};
 use crate::command::read_evidence;
 use crate::evidence::Evidence;
-use crate::feature::{finding_json, misses_json};
-use crate::findings::{self, Finding};
+use crate::feature::{finding_json, misses_json, notes_json};
+use crate::findings::Finding;
 use crate::proposal::quoted;
 use larder_base::output::print;
 use larder_config::subcommand::{self, SettingsUse, Subcommand};
@@ -28,7 +29,7 @@ pub const ADVISE: Subcommand = Subcommand {
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Longer prefixes do not move the other columns.
-const PREFIX_WIDTH_MAX: usize = 24;
+const PREFIX_WIDTH_MAX: usize = 28;
 
 fn run(options: &ConnectOptions, config: &Config, is_json: bool) -> Result<(), NodeError> {
     let endpoint = Endpoint::of_flags(options, config)?;
@@ -52,19 +53,24 @@ fn run(options: &ConnectOptions, config: &Config, is_json: bool) -> Result<(), N
             evidence.cross_slot_commands += other.cross_slot_commands;
         }
     }
-    let findings = findings::find(&evidence);
+    let Advice { findings, notes } = advice::of(&evidence);
     print(&if is_json {
-        let findings: Vec<Value> = findings.iter().map(finding_json).collect();
-        format!("{}\n", json!({"nodes": evidence.nodes.len(), "misses": misses_json(&evidence), "findings": findings}))
+        let report = json!({
+            "nodes": evidence.nodes.len(),
+            "misses": misses_json(&evidence),
+            "findings": findings.iter().map(finding_json).collect::<Vec<_>>(),
+            "notes": notes_json(&notes),
+        });
+        format!("{report}\n")
     } else {
-        findings_text(&findings) + &misses_text(&evidence)
+        findings_text(&findings) + &notes_text(&notes) + &misses_text(&evidence)
     });
     Ok(())
 }
 
 /// The findings as in `--json`, from one node's reply to `CACHE.ADVISE COUNTS`.
 pub fn findings_json(reply: &Reply) -> Option<Value> {
-    Some(findings::find(&read_evidence(reply)?.0).iter().map(finding_json).collect())
+    Some(advice::of(&read_evidence(reply)?.0).findings.iter().map(finding_json).collect())
 }
 
 fn findings_text(findings: &[Finding]) -> String {
@@ -78,6 +84,15 @@ fn findings_text(findings: &[Finding]) -> String {
         format!("{:width$}  {kind}: {text}\n{command}\n", quoted(prefix))
     };
     findings.iter().map(text).collect()
+}
+
+fn notes_text(notes: &[Note]) -> String {
+    let mut text = String::new();
+    for note in notes {
+        let prefix = if note.prefix.is_empty() { String::new() } else { format!("{}  ", quoted(&note.prefix)) };
+        text += &format!("{prefix}{}: {}\n", note.kind, note.text);
+    }
+    text + "Loads that follow no miss of this cache are invisible here, and so is the cost of a query.\n\n"
 }
 
 fn misses_text(evidence: &Evidence) -> String {

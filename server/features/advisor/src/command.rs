@@ -1,8 +1,9 @@
 //! `CACHE.ADVISE`.
 
 use crate::Advisor;
+use crate::advice;
 use crate::evidence::Evidence;
-use crate::findings::{self, Finding};
+use crate::findings::Finding;
 use larder_commands::cache::{CACHE, survey};
 use larder_commands::prelude::*;
 use larder_engine::row::{FanOut, MergeReplies};
@@ -15,7 +16,11 @@ pub const COMMANDS: &[Command] = &[Command {
     summary: "Returns what hurts the database, with rules that would help, and the misses by cause.",
     complexity: "O(N) for N keys on the node, without blocking other requests",
     args: &[token("counts", "COUNTS").optional()],
-    flags: Flags::ADMIN.union(Flags::BLOCKING).union(Flags::NO_MULTI).union(Flags::NOSCRIPT),
+    flags: Flags::ADMIN
+        .union(Flags::BLOCKING)
+        .union(Flags::NO_MULTI)
+        .union(Flags::NOSCRIPT)
+        .union(Flags::CHECKS_PERMISSIONS),
     databases: DatabaseArgs::All,
     fan_out: Some(FanOut::AllShards(ReplyMerge::By(MergeReplies(merge)))),
     ..CACHE
@@ -69,24 +74,36 @@ fn write(reply: &mut Reply, evidence: &Evidence, field: Option<&str>) {
         reply.text(field);
         return reply.text(&evidence.encode());
     }
-    reply.map(3);
+    reply.map(4);
     reply.text("nodes");
     reply.count(evidence.nodes.len());
     reply.text("misses");
     reply.map(MissCause::ALL.len());
     MissCause::ALL.iter().zip(evidence.misses).for_each(|(cause, count)| write_count(reply, cause.name(), Some(count)));
     reply.text("findings");
-    let findings = findings::find(evidence);
-    reply.array(findings.len());
-    findings.iter().for_each(|finding| write_finding(reply, finding));
+    let advice = advice::of(evidence);
+    reply.array(advice.findings.len());
+    for finding in &advice.findings {
+        write_finding(reply, finding);
+    }
+    reply.text("notes");
+    reply.array(advice.notes.len());
+    for note in &advice.notes {
+        reply.map(3);
+        write_subject(reply, note.kind, &note.prefix, &note.text);
+    }
 }
 
-fn write_finding(reply: &mut Reply, Finding { kind, prefix, text, saved_ms, loads, proposal }: &Finding) {
-    reply.map(9);
+fn write_subject(reply: &mut Reply, kind: &str, prefix: &[u8], text: &str) {
     for (name, value) in [("kind", kind.as_bytes()), ("prefix", prefix), ("text", text.as_bytes())] {
         reply.text(name);
         reply.bulk(value);
     }
+}
+
+fn write_finding(reply: &mut Reply, Finding { kind, prefix, text, saved_ms, loads, proposal }: &Finding) {
+    reply.map(9);
+    write_subject(reply, kind, prefix, text);
     reply.text("command");
     match proposal {
         Some(proposal) => reply.text(&proposal.text()),

@@ -1,6 +1,7 @@
 //! What nodes have counted, and how it travels between them.
 
 use larder_rules::RulePolicy;
+use larder_rules::frameworks::{FRAMEWORKS, Framework};
 use larder_store::{LoadCounts, MissCause};
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,8 +23,17 @@ pub struct Evidence {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct GroupEvidence {
     pub counts: LoadCounts,
+    /// The framework that one of its keys shows.
+    pub framework: Option<FrameworkRoot>,
     /// The prefix of the rule that applies to the group.
     pub rule: Option<Vec<u8>>,
+}
+
+/// A framework, and the prefix before its keys.
+#[derive(Clone, Debug, PartialEq)]
+pub struct FrameworkRoot {
+    pub framework: &'static Framework,
+    pub root: Vec<u8>,
 }
 
 /// A rule, and what has happened since it last changed.
@@ -54,6 +64,12 @@ impl RuleEvidence {
 }
 
 impl Evidence {
+    /// The rule that applies to all keys with a prefix, other than those with a longer rule.
+    pub fn rule_over(&self, prefix: &[u8]) -> Option<(&[u8], &RuleEvidence)> {
+        let rules = self.rules.iter().filter(|(own, _)| prefix.starts_with(own));
+        rules.max_by_key(|(own, _)| own.len()).map(|(own, rule)| (&own[..], rule))
+    }
+
     /// Adds the counts of other nodes, unless they are included already.
     pub fn add(&mut self, other: Evidence) {
         if !self.nodes.is_disjoint(&other.nodes) {
@@ -67,6 +83,7 @@ impl Evidence {
             let own = self.groups.entry(prefix).or_default();
             own.counts.add(&theirs.counts);
             own.rule = theirs.rule;
+            own.framework = own.framework.take().or(theirs.framework);
         }
         for (prefix, theirs) in other.rules {
             let own = self.rules.entry(prefix).or_default();
@@ -80,11 +97,12 @@ impl Evidence {
 
     /// JSON, with prefixes as arrays of bytes. Readers ignore counts that they do not know.
     pub fn encode(&self) -> String {
-        let group = |(prefix, GroupEvidence { counts, rule }): (&Vec<u8>, &GroupEvidence)| {
+        let group = |(prefix, GroupEvidence { counts, framework, rule }): (&Vec<u8>, &GroupEvidence)| {
             let mut counts = *counts;
             let counts = counts.fields().into_iter().filter(|(_, count)| **count > 0);
             let counts: Map<String, Value> = counts.map(|(name, count)| (name.to_owned(), json!(*count))).collect();
-            json!({"prefix": prefix, "rule": rule, "counts": counts})
+            let framework = framework.as_ref().map(|known| json!({"name": known.framework.name, "root": known.root}));
+            json!({"prefix": prefix, "rule": rule, "counts": counts, "framework": framework})
         };
         let rule = |(prefix, rule): (&Vec<u8>, &RuleEvidence)| json!({"prefix": prefix, "fields": rule.fields, "counts": rule.counts, "warnings": rule.warnings});
         let groups: Vec<Value> = self.groups.iter().map(group).collect();
@@ -116,7 +134,11 @@ impl Evidence {
             let mut counts = LoadCounts::default();
             counts.fields().into_iter().for_each(|(name, count)| *count = group["counts"][name].as_u64().unwrap_or(0));
             let rule = take!(group.get_mut("rule")?);
-            evidence.groups.insert(take!(group.get_mut("prefix")?), GroupEvidence { counts, rule });
+            let framework = match FRAMEWORKS.iter().find(|known| group["framework"]["name"] == known.name) {
+                Some(framework) => Some(FrameworkRoot { framework, root: take!(group["framework"].get_mut("root")?) }),
+                None => None,
+            };
+            evidence.groups.insert(take!(group.get_mut("prefix")?), GroupEvidence { counts, framework, rule });
         }
         for rule in all.get_mut("rules")?.as_array_mut()? {
             let (fields, counts) = (take!(rule.get_mut("fields")?), take!(rule.get_mut("counts")?));

@@ -1,7 +1,8 @@
 //! The advisor in a node: it collects the evidence, and starts anew where a rule changes.
 
-use crate::evidence::{Evidence, GroupEvidence, NODE_READS, RuleEvidence};
-use crate::findings::{self, Finding};
+use crate::advice::{self, Note};
+use crate::evidence::{Evidence, FrameworkRoot, GroupEvidence, NODE_READS, RuleEvidence};
+use crate::findings::Finding;
 use crate::proposal::quoted;
 use larder_config::{CrossSlot, Routing};
 use larder_engine::Engine;
@@ -9,7 +10,7 @@ use larder_engine::feature::{Feature, NodeEvent, RecordPlace};
 use larder_engine::usage_survey::FinishedSurvey;
 use larder_observe::exposition::{Exposition, MetricType};
 use larder_observe::trouble::Trouble;
-use larder_rules::Rule;
+use larder_rules::{Rule, frameworks};
 use larder_store::{KeyActivity, MissCause};
 use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
@@ -81,7 +82,10 @@ impl Advisor {
                 let is_shared = |name: &&str| library.as_ref().is_some_and(|it| it.starts_with(name.as_bytes()));
                 group.counts.shared_connections = SHARING_LIBRARIES.iter().any(is_shared).into();
                 survey.iter().for_each(|survey| survey.usage.expiries.describe(&prefix, &mut group.counts, now_ms));
-                evidence.groups.insert(prefix.into(), GroupEvidence { counts: group.counts, rule });
+                // A longer root would show a part of the key's id.
+                let known = frameworks::recognise(&group.example).filter(|(_, root)| root.len() <= prefix.len());
+                let framework = known.map(|(framework, root)| FrameworkRoot { framework, root: root.to_vec() });
+                evidence.groups.insert(prefix.into(), GroupEvidence { counts: group.counts, framework, rule });
             }
         }
         let baselines = self.baselines.lock();
@@ -151,14 +155,20 @@ impl Feature for Advisor {
             row["form"] = json!(form.map(|(prefix, fields)| json!({"exact_prefix": prefix, "fields": fields})));
             row
         };
-        let findings: Vec<Value> = findings::find(&evidence).iter().map(row).collect();
-        details["advice"] = json!({"misses": misses_json(&evidence), "findings": findings});
+        let advice = advice::of(&evidence);
+        let findings: Vec<Value> = advice.findings.iter().map(row).collect();
+        let notes = notes_json(&advice.notes);
+        details["advice"] = json!({"misses": misses_json(&evidence), "findings": findings, "notes": notes});
         Vec::new()
     }
 }
 
 pub(crate) fn misses_json(evidence: &Evidence) -> Map<String, Value> {
     MissCause::ALL.iter().zip(evidence.misses).map(|(cause, count)| (cause.name().to_owned(), json!(count))).collect()
+}
+
+pub(crate) fn notes_json(notes: &[Note]) -> Vec<Value> {
+    notes.iter().map(|note| json!({"kind": note.kind, "prefix": quoted(&note.prefix), "text": note.text})).collect()
 }
 
 pub(crate) fn finding_json(finding: &Finding) -> Value {

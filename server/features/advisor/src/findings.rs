@@ -1,17 +1,14 @@
 //! The detectors. They judge counts, and know neither a node nor the time.
 
 use crate::evidence::{Evidence, NODE_READS, RuleEvidence};
+use crate::groups::Group;
 use crate::proposal::Proposal;
 use larder_base::duration;
 use larder_engine::routing_notices::{CROSS_SLOT_ADVICE, POOL_ADVICE};
-use larder_rules::key_uses::KeyUse;
 use larder_rules::lease::loaders_of_first_load;
 use larder_rules::lease_wait;
 use larder_store::LoadCounts;
-use std::cmp::Reverse;
 use std::time::Duration;
-
-const FINDINGS_MAX: usize = 20;
 
 /// The time of a load, where none was measured.
 const ASSUMED_LOAD_MS: u64 = 5;
@@ -22,26 +19,6 @@ const EXPIRY_FACTOR: u64 = 20;
 
 /// The longest wait that is proposed. Common clients give up after 5 s.
 const WAIT_MAX: Duration = Duration::from_secs(4);
-
-/// Words in the prefixes of keys that miss by design, or whose TTLs must stay.
-const UNCACHED_NAMES: [&str; 16] = [
-    "blacklist",
-    "blocklist",
-    "bull",
-    "celery",
-    "denylist",
-    "limiter",
-    "lock",
-    "locks",
-    "mutex",
-    "ratelimit",
-    "redlock",
-    "revoked",
-    "rq",
-    "semaphore",
-    "sidekiq",
-    "throttle",
-];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
@@ -56,33 +33,10 @@ pub struct Finding {
     pub proposal: Option<Proposal>,
 }
 
-const EVICTED_QUEUE: &str = "evicted queue";
-
-/// All findings. Lost data comes first, then what saves most.
-pub fn find(evidence: &Evidence) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    for (prefix, group) in &evidence.groups {
-        let rule = group.rule.as_ref().and_then(|rule| evidence.rules.get_key_value(rule));
-        let group = Group { prefix, counts: &group.counts, rule: rule.map(|(prefix, rule)| (&prefix[..], rule)) };
-        findings.extend(group.evicted_queues());
-        if group.is_cached_data() {
-            findings.extend(
-                [group.stampede(), group.repeated_misses(), group.new_misses(), group.stale_writes()]
-                    .into_iter()
-                    .flatten(),
-            );
-            findings.extend(group.past_avalanche().or_else(|| group.coming_avalanche()));
-        }
-    }
-    evidence.rules.iter().for_each(|(prefix, rule)| findings.extend(of_rule(prefix, rule)));
-    findings.extend(of_routing(evidence));
-    findings.sort_by_key(|finding| (finding.kind != EVICTED_QUEUE, Reverse(finding.saved_ms)));
-    findings.truncate(FINDINGS_MAX);
-    findings
-}
+pub const EVICTED_QUEUE: &str = "evicted queue";
 
 /// The findings about a cluster's clients. They concern no prefix, and need a setting instead of a rule.
-fn of_routing(evidence: &Evidence) -> Vec<Finding> {
+pub fn of_routing(evidence: &Evidence) -> Vec<Finding> {
     let finding = |kind, text| Finding { kind, prefix: Vec::new(), text, saved_ms: 0, loads: None, proposal: None };
     let Evidence { pooled_connections, cross_slot_commands, .. } = *evidence;
     let mut findings = Vec::new();
@@ -101,91 +55,121 @@ fn of_routing(evidence: &Evidence) -> Vec<Finding> {
     findings
 }
 
-struct Group<'a> {
-    prefix: &'a [u8],
-    counts: &'a LoadCounts,
-    rule: Option<(&'a [u8], &'a RuleEvidence)>,
-}
-
 impl Group<'_> {
-    fn is_cached_data(&self) -> bool {
-        let LoadCounts { other_uses, loads, unfilled_new, unfilled_repeated, .. } = *self.counts;
-        let has_other_use =
-            other_uses > 0 && other_uses >= loads / 2 && other_uses >= (unfilled_new + unfilled_repeated) / 20;
-        let is_uncached = |word: &[u8]| UNCACHED_NAMES.iter().any(|name| word.eq_ignore_ascii_case(name.as_bytes()));
-        let has_name = self.prefix.split(|byte| !byte.is_ascii_alphabetic()).any(is_uncached);
-        !has_other_use && !has_name && !KeyUse::is_session_name(self.prefix)
-    }
-
     fn field(&self, name: &str) -> Option<&str> {
         self.rule?.1.field(name)
     }
 
     /// `loads` is as in [`Finding::loads`].
-    fn finding(&self, kind: &'static str, text: String, loads: Option<[u64; 3]>, changes: &[&str]) -> Option<Finding> {
+    fn finding(
+        &self,
+        kind: &'static str,
+        mut text: String,
+        loads: Option<[u64; 3]>,
+        changes: &[&str],
+    ) -> Option<Finding> {
         let saved = loads.map_or(0, |[now, _, most]| now.saturating_sub(most));
         let saved_ms = saved.saturating_mul(self.counts.load_ms().unwrap_or(ASSUMED_LOAD_MS));
-        let proposal = Proposal::set(self.prefix, self.rule, changes);
-        Some(Finding { kind, prefix: self.prefix.to_vec(), text, saved_ms, loads, proposal })
+        let proposal = if changes.is_empty() { None } else { Proposal::set(&self.prefix, self.rule, changes) };
+        if proposal.is_none() && !changes.is_empty() {
+            text += " No rule can cover just these keys.";
+        }
+        Some(Finding { kind, prefix: self.prefix.clone(), text, saved_ms, loads, proposal })
     }
 
     fn span(&self) -> String {
         time_text(self.counts.span_ms.max(1000))
     }
 
-    fn evicted_queues(&self) -> Option<Finding> {
+    pub fn evicted_queues(&self) -> Option<Finding> {
         let count = Some(self.counts.evicted_queues).filter(|count| *count > 0)?;
         let text = format!("lists or streams without a TTL were evicted: {count}. If they held jobs, those are lost.");
         self.finding(EVICTED_QUEUE, text, None, &["evict", "off"])
     }
 
-    fn stampede(&self) -> Option<Finding> {
-        let counts = self.counts;
-        let (loads, load_ms) = (counts.loads + counts.duplicates, counts.load_ms()?);
+    /// The fields that give the group's readers leases, as far as its rule lacks them.
+    fn lease_fields(&self) -> Vec<&'static str> {
+        let of_framework = self.framework.map_or(&[][..], |framework| framework.fields);
+        let mut wanted = [&["lease", "on"], of_framework].concat();
+        if 2 * self.counts.mget_stampedes >= self.counts.stampedes.max(1) && !wanted.contains(&"lease-mget") {
+            wanted.extend(["lease-mget", "on"]);
+        }
+        wanted.chunks(2).filter(|field| self.field(field[0]) != Some(field[1])).flatten().copied().collect()
+    }
+
+    /// Whether stampedes come again and again. An empty cache has them for a moment only.
+    fn stampedes_recur(&self) -> bool {
+        let counts = &self.counts;
+        counts.stampedes >= 2 && counts.warm_stampedes >= 1
+            || counts.flush_waves >= 1
+            || counts.later_waves >= 2
+            || counts.stampede_seconds >= 30
+    }
+
+    pub fn stampede(&self) -> Option<Finding> {
+        let counts = &self.counts;
+        let usual_ms = counts.load_ms()?;
+        // Slow loads have more duplicates than others. Nodes of earlier versions do not measure them.
+        let load_ms = Some(counts.wasted_ms / counts.duplicates.max(1)).filter(|ms| *ms > 0).unwrap_or(usual_ms);
         let policy = self.rule.and_then(|(_, rule)| rule.policy()).unwrap_or_default();
-        // An empty cache has stampedes for a moment, and never again.
-        let recurs = counts.stampedes >= 2 && counts.warm_stampedes >= 1 || counts.stampede_seconds >= 30;
         let released = counts.duplicates.min(counts.duplicated_loads * (loaders_of_first_load(load_ms) - 1));
         let wasted = counts.duplicates.saturating_sub(if policy.lease { released } else { 0 });
-        if !recurs || wasted < (loads / 20).max(5) || wasted.saturating_mul(load_ms) < 250 {
+        let all_ms = counts.loads.saturating_mul(usual_ms).saturating_add(counts.duplicates.saturating_mul(load_ms));
+        if !self.stampedes_recur() || wasted < 5 || wasted.saturating_mul(load_ms) < (all_ms / 20).max(250) {
             return None;
         }
         let slowest = Duration::from_millis(counts.slowest_ms);
         let patience = Duration::from_secs(counts.slowest_ms.div_ceil(500));
-        let (wait, lease_time) = (duration::format(patience.min(WAIT_MAX)), duration::format(patience));
-        let lacks_mget = !policy.lease_mget && 2 * counts.mget_stampedes >= counts.stampedes;
-        let mut changes = Vec::new();
-        changes.extend((!policy.lease).then_some(["lease", "on"]));
-        changes.extend(lacks_mget.then_some(["lease-mget", "on"]));
-        changes.extend((patience > policy.lease_time).then_some(["lease-time", lease_time.as_str()]));
-        let (mut spared, mut remark) = (counts.duplicates.saturating_sub(released), "");
-        if counts.shared_connections > 0 || slowest > WAIT_MAX {
+        let wait = duration::format(patience.min(WAIT_MAX));
+        let lease_time = duration::format(patience);
+        let mut changes: Vec<&str> = self.lease_fields();
+        if patience > policy.lease_time {
+            changes.extend(["lease-time", lease_time.as_str()]);
+        }
+        let mut spared = counts.duplicates.saturating_sub(released);
+        let mut remark = "";
+        let reads_stale = self.framework.is_none_or(|it| it.stale_fields.starts_with("stale-while-revalidate"));
+        if reads_stale && (counts.shared_connections > 0 || slowest > WAIT_MAX) {
             // Stale values help only until a key is deleted, so this promises little.
             spared = counts.expired_duplicates / 4;
             remark = " Its readers cannot wait for that. With stale-while-revalidate, they get the expired value.";
-            changes.extend(self.field("stale-while-revalidate").is_none().then_some(["stale-while-revalidate", "1m"]));
-        } else if slowest > lease_wait(&policy) {
+            if self.field("stale-while-revalidate").is_none() {
+                changes.extend(["stale-while-revalidate", "1m"]);
+            }
+        } else if slowest > lease_wait(&policy) && lease_wait(&policy) < WAIT_MAX {
             // A fixed wait would hold all readers of a missing row for its whole length.
             let is_always_filled = counts.unfilled_new + counts.unfilled_repeated == 0;
             spared = if is_always_filled { counts.duplicates.saturating_sub(counts.duplicated_loads) } else { spared };
             remark = " Readers would wait for it, so check their timeouts.";
-            changes.push([if is_always_filled { "lease-wait" } else { "lease-wait-max" }, wait.as_str()]);
+            changes.extend([if is_always_filled { "lease-wait" } else { "lease-wait-max" }, wait.as_str()]);
         }
         if 2 * counts.unheld_stampedes > counts.stampedes {
-            (changes, spared) = (Vec::new(), 0);
+            changes.clear();
             remark = " A lease holds only readers that use GET or MGET outside of transactions and scripts.";
         } else if changes.is_empty() {
-            spared = 0;
             remark = " The lease does not hold these readers. An adapter or read-through would.";
         }
-        let (least, most, span, load) = (counts.loads, loads.saturating_sub(spared), self.span(), time_text(load_ms));
-        let text = format!("{loads} loads in {span}, where {least} to {most} would do. A load takes {load}.{remark}");
-        self.finding("stampede", text, Some([loads, least, most]), changes.as_flattened())
+        let loads = counts.loads + counts.duplicates;
+        let least = counts.loads;
+        let most = if changes.is_empty() { loads } else { loads.saturating_sub(spared) };
+        let effect = match most {
+            _ if changes.is_empty() => String::new(),
+            most if most == least => format!(" This rule would leave {least}."),
+            most => format!(" This rule would leave {least} to {most}."),
+        };
+        let text = format!(
+            "{loads} loads in {}, of which {} repeated another. One takes {}.{effect}{remark}",
+            self.span(),
+            counts.duplicates,
+            time_text(load_ms)
+        );
+        let finding = self.finding("stampede", text, Some([loads, least, most]), &changes)?;
+        Some(Finding { saved_ms: (loads - most).saturating_mul(load_ms), ..finding })
     }
 
     /// Whether this many misses without a write matter, among keys that are otherwise there.
     fn is_penetrated(&self, unfilled: u64) -> bool {
-        let LoadCounts { hits, loads, unfilled_new, unfilled_repeated, .. } = *self.counts;
+        let LoadCounts { hits, loads, unfilled_new, unfilled_repeated, .. } = self.counts;
         let misses = loads + unfilled_new + unfilled_repeated;
         let is_filled = loads >= 3 && loads >= misses / 100 && unfilled >= misses / 10;
         let is_warm = hits >= (hits + misses) / 5 && unfilled >= (hits + misses) / 25;
@@ -194,7 +178,7 @@ impl Group<'_> {
 
     /// The marker that the group's clients would store, unless its rule has one.
     fn marker(&self) -> Vec<&'static str> {
-        let marker = if self.prefix.starts_with(b":1:") { "django" } else { "json" };
+        let marker = self.framework.and_then(|framework| framework.marker).unwrap_or("json");
         if self.field("negative-ttl").is_some() {
             Vec::new()
         } else {
@@ -202,11 +186,13 @@ impl Group<'_> {
         }
     }
 
-    fn repeated_misses(&self) -> Option<Finding> {
-        let LoadCounts { unfilled_new: new, unfilled_repeated: repeated, .. } = *self.counts;
+    pub fn repeated_misses(&self) -> Option<Finding> {
+        let LoadCounts { unfilled_new: new, unfilled_repeated: repeated, .. } = self.counts;
         let marker = Some(self.marker()).filter(|_| self.is_penetrated(repeated))?;
         let remedy = match marker.get(1) {
             Some(&"django") => "If their rows do not exist, let the application store None for them.",
+            Some(&"laravel") => "If their rows do not exist, let the application store false for them.",
+            Some(&"rails") => "If their rows do not exist, let the application store nil for them.",
             Some(_) => "If their rows do not exist, let the application store null for them.",
             None => "The rule has a marker for missing rows, which the application does not store.",
         };
@@ -214,8 +200,8 @@ impl Group<'_> {
         self.finding("possible penetration", text, Some([new + repeated, new / 2, 2 * new + repeated / 20]), &marker)
     }
 
-    fn new_misses(&self) -> Option<Finding> {
-        let LoadCounts { unfilled_new: new, unfilled_repeated: repeated, .. } = *self.counts;
+    pub fn new_misses(&self) -> Option<Finding> {
+        let LoadCounts { unfilled_new: new, unfilled_repeated: repeated, .. } = self.counts;
         let name: String = self
             .prefix
             .iter()
@@ -235,16 +221,16 @@ impl Group<'_> {
             .filter(|_| self.is_penetrated(new))
     }
 
-    fn stale_writes(&self) -> Option<Finding> {
+    pub fn stale_writes(&self) -> Option<Finding> {
         let count = Some(self.counts.stale_writes).filter(|count| *count >= 3 && self.field("lease").is_none())?;
         let text = format!(
             "{count} values were written after a deletion during their load. They may be outdated until their TTL ends."
         );
-        self.finding("stale write", text, None, &["lease", "on"])
+        self.finding("stale write", text, None, &self.lease_fields())
     }
 
-    fn past_avalanche(&self) -> Option<Finding> {
-        let LoadCounts { peak_loads: peak, peak_expired: expired, usual_loads: usual, ttl_ms, .. } = *self.counts;
+    pub fn past_avalanche(&self) -> Option<Finding> {
+        let LoadCounts { peak_loads: peak, peak_expired: expired, usual_loads: usual, ttl_ms, .. } = self.counts;
         if peak < PEAK_FACTOR * usual.max(5) || expired < EXPIRY_FACTOR * usual.max(5) {
             return None;
         }
@@ -252,8 +238,8 @@ impl Group<'_> {
         self.avalanche("avalanche", text, (peak, expired), ttl_ms)
     }
 
-    fn coming_avalanche(&self) -> Option<Finding> {
-        let counts = self.counts;
+    pub fn coming_avalanche(&self) -> Option<Finding> {
+        let counts = &self.counts;
         let (keys, in_ms) = (counts.expiring_together, counts.together_in_ms);
         let usual = counts.expiring / (counts.last_expiry_ms / 1000 + 1);
         // The database has delivered them this quickly before, or their TTLs slide.
@@ -298,7 +284,7 @@ impl Group<'_> {
 }
 
 /// What a rule does wrong, or fails to do.
-fn of_rule(prefix: &[u8], rule: &RuleEvidence) -> Vec<Finding> {
+pub fn of_rule(prefix: &[u8], rule: &RuleEvidence) -> Vec<Finding> {
     let finding = |kind, text: String, proposal| Finding {
         kind,
         prefix: prefix.to_vec(),

@@ -1,15 +1,21 @@
 //! Applications on a node with a stopped clock. Most have healthy traffic beside their problem.
 
 use crate::evidence::Evidence;
-use crate::findings::{self, Finding};
-use crate::proposal::quoted;
-use crate::{Advisor, COMMANDS};
+use crate::findings::Finding;
+use crate::proposal::{Proposal, quoted};
+use crate::{Advisor, COMMANDS, advice};
 use larder_base::quote::SplitArgs;
 use larder_engine::feature::{Features, NodeEvent};
 use larder_engine::usage_survey::SurveyPart;
 use larder_pipeline::testing::TestClient;
 use larder_store::{MissCause, event_sampler};
 use std::sync::Arc;
+
+mod applications;
+
+fn find(evidence: &Evidence) -> Vec<Finding> {
+    advice::of(evidence).findings
+}
 
 struct Application {
     clients: Vec<TestClient>,
@@ -75,7 +81,7 @@ impl Application {
     fn advice(&self) -> Vec<String> {
         let line =
             |finding: Finding| format!("{}: {}", finding.kind, finding.proposal.map_or(String::new(), |it| it.text()));
-        findings::find(&self.evidence()).into_iter().map(line).collect()
+        find(&self.evidence()).into_iter().map(line).collect()
     }
 }
 
@@ -86,8 +92,11 @@ fn a_stampede_is_counted_exactly_and_forgotten_when_its_rule_changes() {
     let mut shop = Application::new();
     shop.stampedes("GET product:42", "SET product:42 v PX 1000");
     shop.stampedes("GET list:7", "SET list:7 v PX 1000");
-    let found = findings::find(&shop.evidence());
-    assert_eq!(found[1].text, "120 loads in 6 s, where 6 to 12 would do. A load takes 100 ms.");
+    let found = find(&shop.evidence());
+    assert_eq!(
+        found[1].text,
+        "120 loads in 6 s, of which 114 repeated another. One takes 100 ms. This rule would leave 6 to 12."
+    );
     assert_eq!(
         shop.advice(),
         ["stampede: CACHE.RULE SET list: lease on", "stampede: CACHE.RULE SET product: lease on"]
@@ -109,7 +118,7 @@ fn a_miss_may_arrive_with_an_earlier_time_than_the_one_before() {
     }
     let evidence = shop.evidence();
     assert_eq!(evidence.misses, [0, 0, 2, 1, 57]);
-    assert!(findings::find(&evidence)[0].text.starts_with("60 loads in 1 s, where 3 to 6 would do."));
+    assert!(find(&evidence)[0].text.starts_with("60 loads in 1 s, of which 57 repeated another."));
 }
 
 #[test]
@@ -129,7 +138,6 @@ fn the_proposal_fits_the_readers_the_loads_and_the_rule_that_it_hides() {
         ("a: ttl-jitter 5%", "GET a:b:1", "SET a:b:1 v PX 1000", "a:b: lease on ttl-jitter 5%"),
         ("a:b: ttl-jitter 5%", "GET a:b:1", "SET a:b:1 v PX 1000", "a:b: lease on"),
         ("a:b: lease on", "MGET a:b:1", "SET a:b:1 v PX 1000", "a:b: lease-mget on"),
-        ("", "GET a*b:1", "SET a*b:1 v PX 1000", "a lease on"),
     ] {
         let mut shop = Application::new();
         shop.run(0, &format!("CACHE.RULE SET {rule}"));
@@ -161,7 +169,7 @@ fn a_lease_is_proposed_only_for_readers_that_it_holds() {
             }
             let expected = if is_held { "stampede: CACHE.RULE SET a: lease on" } else { "stampede: " };
             assert_eq!(shop.advice(), [expected], "{reads:?} after {rule}");
-            assert_eq!(findings::find(&shop.evidence())[0].saved_ms > 0, is_held);
+            assert_eq!(find(&shop.evidence())[0].saved_ms > 0, is_held);
         }
     }
 }
@@ -198,6 +206,27 @@ fn odd_bytes_in_a_prefix_stay_text() {
     let mut words = SplitArgs::default();
     words.split(text.as_bytes()).unwrap();
     assert_eq!(words.iter().collect::<Vec<_>>(), [prefix]);
+}
+
+#[test]
+fn a_shell_passes_the_prefix_of_a_proposal_unchanged() {
+    for prefix in
+        [&b"App\\Models\\User:"[..], "café:".as_bytes(), b"it's:", b"{a} $(b)!:", b"-'\"%s\\\x1b\xff\n7:", b"a\\"]
+    {
+        let text = Proposal::set(prefix, None, &["lease", "on"]).unwrap().text();
+        assert!(!text.contains(char::is_control), "{text}");
+        let output = std::process::Command::new("sh").args(["-c", &format!("printf '%s|' {text}")]).output().unwrap();
+        assert_eq!(output.stdout, [b"CACHE.RULE|SET|", prefix, b"|lease|on|"].concat(), "{text}");
+    }
+}
+
+#[test]
+fn no_rule_is_proposed_that_would_cover_other_keys() {
+    for key in ["a*b:1", "babe8fa2cf16696b397643359beac1f6"] {
+        let mut shop = Application::new();
+        shop.stampedes(&format!("GET {key}"), &format!("SET {key} v PX 1000"));
+        assert_eq!(shop.advice(), ["stampede: "], "{key}");
+    }
 }
 
 #[test]
@@ -238,7 +267,7 @@ fn penetration_needs_keys_that_are_otherwise_filled() {
         shop.pass(50);
     }
     shop.pass(2000);
-    let found = findings::find(&shop.evidence());
+    let found = find(&shop.evidence());
     assert_eq!(found.iter().map(|finding| finding.loads).collect::<Vec<_>>(), [Some([400, 0, 4]), Some([400, 2, 29])]);
     assert_eq!(
         shop.advice(),
@@ -368,5 +397,5 @@ fn the_evidence_of_nodes_is_added_once() {
     assert_eq!(sum, one);
     sum.add(one.clone());
     sum.add(Evidence { nodes: ["other".to_owned()].into(), ..one });
-    assert_eq!(findings::find(&sum)[0].loads, Some([240, 12, 24]));
+    assert_eq!(find(&sum)[0].loads, Some([240, 12, 24]));
 }

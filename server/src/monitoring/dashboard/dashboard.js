@@ -81,6 +81,11 @@ const PLOTS = {
     format: micros,
     series: [{ label: 'median', of: (s) => s.p50 }, { label: '99 %', of: (s) => s.p99 }],
   },
+  loads: {
+    title: 'Database loads per second',
+    format: rate,
+    series: [{ label: 'after a miss', of: (s) => s.loads }, { label: 'repeated', of: (s) => s.duplicate_loads }],
+  },
   // A node shows one of the next two.
   origins: {
     title: 'Origin reads per second',
@@ -427,7 +432,6 @@ function showRules({ rules }) {
     counter('Absent', 'negative_hits'),
     counter('Waited', 'waits'),
     counter('Refused', 'refused'),
-    number('Time saved', ({ loads }) => (loads.mean_ms == null ? '–' : `≈ ${duration((loads.spared * loads.mean_ms) / 1000)}`), true),
     number('', editButton),
   ], rules, element('span', {}, 'There are no rules. ', element('code', {}, 'CACHE.RULE SET user: lease on'),
     ' lets one client load a missing key while the others wait.'));
@@ -442,7 +446,7 @@ function reviewButton({ prefix, kind, form }, rules) {
   return button;
 }
 
-function showAdvice({ advice: { misses, findings }, rules, shows_keys: showsKeys }) {
+function showAdvice({ advice: { misses, findings, notes }, rules, shows_keys: showsKeys }) {
   if ($('#rule-dialog').open) return;
   const all = Object.values(misses).reduce((sum, part) => sum + part, 0);
   const causes = Object.entries(misses).map(([cause, part]) => `${Math.round((100 * part) / all)}\u00a0%\u00a0${cause}`);
@@ -450,9 +454,9 @@ function showAdvice({ advice: { misses, findings }, rules, shows_keys: showsKeys
   fillTable('#advice', [
     { title: 'Prefix', of: (row) => [cut(row.prefix), element('small', {}, row.kind)], class: 'name' },
     { title: 'Finding', of: (row) => [row.text, row.command && element('code', {}, row.command)], class: 'finding' },
-    number('Saves', (row) => (row.saved_ms > 0 ? `≈ ${millis(row.saved_ms)}` : '–'), true),
+    number('Database time to save', (row) => (row.saved_ms > 0 ? `≈ ${millis(row.saved_ms)}` : '–'), true),
     number('', (row) => reviewButton(row, rules)),
-  ], findings, showsKeys ? 'Nothing was found that hurts the database.' : KEYS_HIDDEN);
+  ], [...findings, ...notes], showsKeys ? 'Nothing was found that hurts the database.' : KEYS_HIDDEN);
 }
 
 /** A command without the ends of long arguments. */
@@ -475,7 +479,8 @@ function showNode({ node, health, trouble, replication }) {
     node.role, `${count(node.keys)} keys`, `up ${duration(node.uptime_s)}`, `${node.workers} ${node.workers === 1 ? 'worker' : 'workers'}`,
     `version ${node.version}`,
   ].join(' · ');
-  const limit = node.memory_max ? ` of ${bytes(node.memory_max)}, then ${node.policy}` : ', without a limit';
+  const whenFull = node.policy === 'noeviction' ? 'writes are refused' : 'keys are evicted';
+  const limit = node.memory_max ? ` of ${bytes(node.memory_max)}; when full, ${whenFull}` : ', without a limit';
   const saved = node.compression_saved ? `; compression saves ${bytes(node.compression_saved)}` : '';
   PLOTS.memory.series[0].note.textContent = limit + saved;
   PLOTS.clients.series[0].note.textContent = ` of ${count(node.clients_max)}, ${count(node.blocked_clients)} blocked`;

@@ -16,6 +16,9 @@ use std::sync::OnceLock;
 pub struct KeyActivity {
     state: Mutex<ActivityState>,
     misses: [SpreadCounter; MissCause::ALL.len()],
+    /// The writes that have answered a miss: the first of each key, and those of clients that had loaded the same value.
+    pub first_loads: SpreadCounter,
+    pub duplicate_loads: SpreadCounter,
     /// The first list or stream without an expiry that was evicted, until it is taken.
     evicted_queue: OnceLock<Mutex<Option<Vec<u8>>>>,
 }
@@ -33,6 +36,7 @@ impl KeyActivity {
         let state = &mut *self.state.lock();
         state.prefixes.add(key, stats);
         if stats.hits + stats.expired > 0 {
+            state.loads.history.hits += stats.hits;
             let group = state.loads.group(db, key, now_ms);
             group.counts.hits += stats.hits;
             group.count_expired(stats.expired);
@@ -58,6 +62,10 @@ impl KeyActivity {
     #[inline]
     pub(crate) fn count_miss(&self, cause: MissCause, weight: u64) {
         self.misses[cause as usize].add(weight);
+    }
+
+    pub(crate) fn count_flush(&self) {
+        self.state.lock().loads.history.flushes += 1;
     }
 
     /// Ends a period of the statistics of loads, if that is due.

@@ -14,6 +14,12 @@ const HALF_WINDOW_MS: u64 = 30 * 60_000;
 pub(crate) const EXAMPLE_BYTES: usize = 128;
 const NAME_BYTES_MAX: usize = 64;
 
+/// Longer than the name of a field, as in `user:1:email`.
+const LONG_NAME_BYTES: usize = 24;
+
+/// Stampedes belong to different waves if they are this far apart, with hits between them.
+const WAVE_GAP_MS: u64 = 250;
+
 /// Loads within one or two of these after a mass expiry are its consequence.
 const EXPIRY_EFFECT_MS: u64 = 5000;
 
@@ -22,19 +28,40 @@ const PEAK_SAMPLES_MIN: u64 = 20;
 
 /// The prefix that a rule for a key would most likely have.
 ///
-/// It ends with the last colon or slash before an id, or else with another delimiter. Django and WordPress put the
-/// version 1 after their first colon, which is no id.
+/// It ends with the last colon or slash before an id, or else with another delimiter. A key without any has a name before its
+/// number, unless it is a hash.
 pub fn key_group(key: &[u8]) -> &[u8] {
-    let colon = key.iter().take(NAME_BYTES_MAX).position(|byte| *byte == b':');
-    let has_version = |at: &usize| key[*at..].strip_prefix(b":1:").is_some_and(|rest| *at == 0 || rest.contains(&b':'));
-    let start = colon.filter(has_version).map_or(0, |at| at + 3);
-    let (mut strong, mut any) = (0, 0);
-    each_prefix(&key[start..], |prefix| {
+    let start = version_end(key);
+    let rest = &key[start..];
+    let mut strong = 0;
+    let mut any = 0;
+    each_prefix(rest, |prefix| {
         any = prefix.len();
         strong = if matches!(prefix.last(), Some(b':' | b'/')) { any } else { strong };
     });
-    let name = || key[start..].iter().take(NAME_BYTES_MAX).take_while(|byte| !byte.is_ascii_digit()).count();
-    &key[..start + [strong, any].into_iter().find(|len| *len > 0).unwrap_or_else(name)]
+    &key[..start + [strong, any].into_iter().find(|len| *len > 0).unwrap_or_else(|| name_len(rest))]
+}
+
+/// The end of the version that Django puts after the first colon, which is no id. After a name, only 1 is taken for a version.
+fn version_end(key: &[u8]) -> usize {
+    let Some(colon) = key.iter().take(NAME_BYTES_MAX).position(|byte| *byte == b':') else { return 0 };
+    let digits = key[colon + 1..].iter().take_while(|byte| byte.is_ascii_digit()).count();
+    let end = colon + digits + 2;
+    if digits == 0 || key.get(end - 1) != Some(&b':') {
+        return 0;
+    }
+    let rest = &key[end..];
+    let is_like_version =
+        digits == 1 && key[colon + 1] == b'1' && (rest.contains(&b':') || rest.len() >= LONG_NAME_BYTES);
+    if colon == 0 || is_like_version { end } else { 0 }
+}
+
+/// The length of the name before the number in a key without a prefix.
+fn name_len(key: &[u8]) -> usize {
+    let word = &key[..key.iter().take(EXAMPLE_BYTES).take_while(|byte| !b":/._-".contains(byte)).count()];
+    let (name, number) = word.split_at(word.iter().take_while(|byte| !byte.is_ascii_digit()).count());
+    let is_hash = !number.iter().all(u8::is_ascii_digit) || word.len() >= 8 && word.iter().all(u8::is_ascii_hexdigit);
+    if is_hash { 0 } else { name.len().min(NAME_BYTES_MAX) }
 }
 
 macro_rules! load_counts {
@@ -72,6 +99,8 @@ load_counts! {
     /// Further writes by clients that had missed the key too, and the loads that had any.
     duplicates: saturating_add,
     duplicated_loads: saturating_add,
+    /// The time that the duplicates have taken.
+    wasted_ms: saturating_add,
     /// The duplicates of a key that had expired.
     expired_duplicates: saturating_add,
     /// Not 0 if the last duplicate came from a client library that shares one connection among its callers.
@@ -82,6 +111,9 @@ load_counts! {
     warm_stampedes: saturating_add,
     mget_stampedes: saturating_add,
     unheld_stampedes: saturating_add,
+    /// How often they have come again: after a flush, and after a pause with hits.
+    flush_waves: max,
+    later_waves: max,
     /// The seconds in which one has happened.
     stampede_seconds: max,
     /// The longest time of one.
@@ -98,8 +130,10 @@ load_counts! {
     peak_expired: saturating_add,
     /// The most loads in any second.
     loads_max: saturating_add,
-    /// Increments, and refused writes with `NX` that answer no miss.
+    /// Increments.
     other_uses: saturating_add,
+    /// Writes with `NX` that answer no miss, and that are refused or have a TTL.
+    lock_uses: saturating_add,
     /// New TTLs for keys that had one.
     renewals: saturating_add,
     /// Evicted lists and streams without a TTL.
@@ -119,6 +153,13 @@ impl LoadCounts {
     }
 }
 
+/// Counts of the whole node, which tell a recurring stampede from a cold start.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct NodeHistory {
+    pub hits: u64,
+    pub flushes: u64,
+}
+
 /// A group of keys.
 #[derive(Clone, Debug, Default)]
 pub struct GroupLoads {
@@ -135,7 +176,9 @@ pub struct GroupLoads {
     quarters: [[u64; 2]; 4],
     /// The number of seconds with events, by the bits in their count of loads.
     seconds_by_loads: [u32; 32],
-    stampede_second: u64,
+    /// The node's history at the last event, and the time and that history at the last stampede.
+    history: NodeHistory,
+    last_stampede: Option<(u64, NodeHistory)>,
     /// The expiries in the current period of [`EXPIRY_EFFECT_MS`], and in the one before.
     period: u64,
     expired: [u64; 2],
@@ -189,10 +232,15 @@ impl GroupLoads {
         }
     }
 
-    pub(crate) fn count_stampede(&mut self) {
+    pub(crate) fn count_stampede(&mut self, now_ms: u64) {
         self.counts.stampedes += 1;
-        let second = self.quarter / 4;
-        self.counts.stampede_seconds += u64::from(std::mem::replace(&mut self.stampede_second, second) != second);
+        let Some((last_ms, then)) = self.last_stampede.replace((now_ms, self.history)) else {
+            self.counts.stampede_seconds += 1;
+            return;
+        };
+        self.counts.stampede_seconds += u64::from(now_ms / 1000 != last_ms / 1000);
+        self.counts.flush_waves += u64::from(self.history.flushes > then.flushes);
+        self.counts.later_waves += u64::from(self.history.hits > then.hits && now_ms >= last_ms + WAVE_GAP_MS);
     }
 
     /// Adds an earlier period of the same group.
@@ -229,6 +277,7 @@ pub(crate) struct LoadStats {
     earlier: Groups,
     /// The number of the current half of the window.
     half: u64,
+    pub history: NodeHistory,
 }
 
 impl LoadStats {
@@ -244,6 +293,7 @@ impl LoadStats {
         }
         let group = self.current.get_mut(prefix).expect("it was just inserted");
         group.advance(now_ms);
+        group.history = self.history;
         group
     }
 
@@ -375,6 +425,14 @@ mod tests {
             ("celery", "celery"),
             ("user17", "user"),
             ("17", ""),
+            (":2:wagtail_site_root_paths", ":2:wagtail_site_root_"),
+            (":1:babe8fa2cf16696b397643359beac1f6de9ae037", ":1:"),
+            ("site:1:ccf3cfcb436a4ebb300f8fd17d3d94e1ed13db43", "site:1:"),
+            (
+                "site:1:views.decorators.cache.cache_header..1920ae135eaf",
+                "site:1:views.decorators.cache.cache_header..",
+            ),
+            ("QmX7pL2k", ""),
         ] {
             assert_eq!(key_group(key.as_bytes()), group.as_bytes(), "{key}");
         }

@@ -198,11 +198,19 @@ impl<'a> LockedKeys<'a> {
         let (db, context) = (self.db, self.context);
         let stripe = self.held.stripe_mut(key.place.stripe());
         if !(stripe.may_watch(db, key.place) && stripe.watch_further_write(db, key, true, context)) {
-            self.note_other_use(key);
+            stripe.watch_use(db, key.bytes, context.now_ms, |group| &mut group.counts.lock_uses);
         }
     }
 
-    /// Tells them that a key is a counter or a lock.
+    /// Tells them that a missing key is about to be set with `NX` and a TTL, which takes a lock unless it answers a miss.
+    pub fn note_exclusive_write(&mut self, key: Key<'_>) {
+        let stripe = self.held.stripe_mut(key.place.stripe());
+        if !stripe.open_misses.was_missed(self.db, key.place) {
+            stripe.watch_use(self.db, key.bytes, self.context.now_ms, |group| &mut group.counts.lock_uses);
+        }
+    }
+
+    /// Tells them that a key is a counter.
     #[inline]
     pub fn note_other_use(&self, key: Key<'_>) {
         let stripe = self.held.stripe(key.place.stripe());

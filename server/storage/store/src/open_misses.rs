@@ -124,6 +124,10 @@ impl OpenMisses {
         Some(self.expand(db, place, waited_ms, now_ms))
     }
 
+    pub fn was_missed(&mut self, db: usize, place: KeyPlace) -> bool {
+        self.first.contains(db, place) || self.get(db, place).is_some()
+    }
+
     /// The time since the first look-up of a key that is written now, in milliseconds, if that was a load.
     pub fn load_ms(&self, db: usize, place: KeyPlace, now_ms: u64) -> Option<u32> {
         self.first.load_ms(db, place, now_ms)

@@ -596,6 +596,7 @@ impl Store {
 
     /// Deletes every key of a database. The caller holds the barrier.
     pub fn flush(&self, db: usize) {
+        self.activity.count_flush();
         let physical = self.database(db);
         for number in 0..STRIPES {
             let old = self.with_stripe(number, |stripe| {
@@ -616,6 +617,7 @@ impl Store {
     /// Deletes every key of every database. The caller holds the barrier. Takes constant time, because another thread
     /// frees the memory.
     pub fn flush_all(&self) {
+        self.activity.count_flush();
         for number in 0..STRIPES {
             let old = self.with_stripe(number, |stripe| (stripe.used_bytes() > 0).then(|| Box::new(stripe.replace())));
             self.discard(old);

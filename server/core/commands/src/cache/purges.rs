@@ -129,9 +129,13 @@ fn count_if_outdated(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule) -> bool {
     };
     let has_missed = miss.has_load_of(id, now_ms);
     if is_direct && !has_missed && miss.has_loads(now_ms) {
-        rule.counts.note_pooled_fill(steady_ms);
+        rule.counts.pooled_fills.note(steady_ms);
     }
-    let client = (is_direct && !rule.counts.has_pooled_clients(steady_ms)).then_some(id);
+    if is_direct && miss.awaits_last_write_after_reread(now_ms) {
+        rule.counts.lent_connections.note(steady_ms);
+        rule.counts.pooled_fills.note(steady_ms);
+    }
+    let client = (is_direct && !rule.counts.pooled_fills.is_recent(steady_ms)).then_some(id);
     let is_outdated = miss.is_outdated(client, now_ms);
     if is_outdated {
         miss.discard(client, now_ms);

@@ -1,7 +1,7 @@
 //! Reads under a rule: misses, leases, stale values and early refresh.
 
 use super::waits::{self, LeaseWait, WaitCycle, block_on_values, may_wait, wait_budget_ms};
-use super::write::with_lease;
+use super::write::{history_hash, with_lease};
 use super::{Args, Ctx, ErrorReply, Outcome, Reply, entry_state, freshness, purges};
 use larder_base::cache_meta::CacheMeta;
 use larder_cluster::version::ProtocolVersion;
@@ -326,7 +326,7 @@ pub(super) fn request_lease(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, lookup:
     let (stripe, db, client_id) = (key.place.stripe(), cx.store.db(), cx.session.client.id);
     cx.store.report_changes(key);
     let (verdict, has_lapsed) = cx.engine.key_watchers.with_lease_or_new(stripe, db, key.bytes, steady, |lease| {
-        lease.usual_ms = cx.engine.key_watchers.load_times.take(key.place.hash).or(lease.usual_ms);
+        lease.usual_ms = cx.engine.key_watchers.load_times.take(history_hash(key)).or(lease.usual_ms);
         let failed_loads = lease.failed_loads();
         let verdict = match lease.request(client_id, steady, &terms) {
             LeaseDecision::Wait(wait_ms) if !lookup.by_token => match waits::limit_for_pool(cx, cycle, wait_ms) {
@@ -426,7 +426,7 @@ fn lease_terms(cx: &Ctx<'_>, key: Key<'_>, rule: &Rule, lookup: LeaseLookup) -> 
         wait_ms: lease_wait(policy).as_millis() as u64,
         is_gradual: policy.releases_gradually(),
         may_wait: lookup.may_wait,
-        sharing: sharing(cx, policy.lease_blocking),
+        sharing: sharing(cx, rule),
         stale,
         may_load: lookup.may_load,
         is_busy: false,
@@ -442,12 +442,14 @@ fn with_cycle(cx: &Ctx<'_>, key: Key<'_>, terms: LeaseRequest) -> (LeaseRequest,
     (LeaseRequest { is_gradual: terms.is_gradual || cycle == WaitCycle::ThroughOthers, ..terms }, cycle)
 }
 
-/// Who uses the client's connection. `is_declared` tells that the rule is meant for shared ones.
-fn sharing(cx: &Ctx<'_>, is_declared: bool) -> Sharing {
+/// Who uses the client's connection.
+fn sharing(cx: &Ctx<'_>, rule: &Rule) -> Sharing {
     if cx.session.is_forwarder() {
         Sharing::Forwarded
-    } else if cx.session.leases.is_shared || is_declared {
+    } else if cx.session.leases.is_shared || rule.policy.lease_blocking {
         Sharing::Shared
+    } else if rule.counts.lent_connections.is_recent(cx.engine.clock.steady_ms()) {
+        Sharing::Lent
     } else {
         Sharing::Exclusive
     }
@@ -509,7 +511,12 @@ fn get_or_lease(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, is_fresh: bool, vie
         cx.session.leases.is_shared = true;
     }
     let lookup = LeaseLookup { is_refresh: is_fresh, may_wait, may_load: true, by_token: false, load_ms_max: None };
-    let LookupOutcome { verdict, token, .. } = request_lease(cx, key, rule, lookup);
+    let LookupOutcome { verdict, token, .. } = match waits::further_write_ms(cx, key, rule) {
+        Some(wait_ms) if may_wait && !is_fresh => {
+            LookupOutcome { verdict: LeaseDecision::Wait(wait_ms), token: 0, has_stale: false }
+        }
+        _ => request_lease(cx, key, rule, lookup),
+    };
     match verdict {
         LeaseDecision::Stale if !is_fresh => reply_value(cx, key, ValueAge::Stale, view),
         LeaseDecision::Stale => reply_value(cx, key, ValueAge::Fresh, view),

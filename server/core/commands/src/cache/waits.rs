@@ -3,9 +3,10 @@
 use super::write::with_lease;
 use super::{BlockedOn, BlockingWait, Ctx, Outcome, Reply};
 use larder_operations::blocked_commands::BlockOnKeys;
-use larder_rules::{Rule, lease_wait};
+use larder_rules::lease::PoolProbe;
+use larder_rules::{Rule, frameworks, lease_wait};
 use larder_store::Key;
-use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 
 /// The longest chain of clients that wait for each other in which a cycle is found.
 const WAIT_CHAIN_MAX: usize = 64;
@@ -47,14 +48,27 @@ pub(super) fn limit_for_pool(cx: &Ctx<'_>, cycle: WaitCycle, wait_ms: u64) -> u6
     let now_ms = cx.engine.clock.steady_ms();
     let mut probe = session.client.pool_probe.lock();
     let mut host = cx.engine.key_watchers.host_waits(&session.client.address);
-    // Otherwise the read is repeated for a client that waits.
-    if session.is_of_client() {
-        if probe.passes(now_ms) {
-            return 0;
-        }
-        host.add(now_ms);
+    // Otherwise the read is repeated for a client that waits, and that its host has counted.
+    if !session.is_of_client() {
+        return if cycle == WaitCycle::None { wait_ms } else { wait_ms.min(probe.wait_ms(&mut host, now_ms)) };
     }
-    if cycle == WaitCycle::None { wait_ms } else { wait_ms.min(probe.wait_ms(*host, now_ms)) }
+    if probe.passes(&mut host, now_ms) {
+        0
+    } else if cycle == WaitCycle::None {
+        wait_ms
+    } else {
+        wait_ms.min(PoolProbe::FIRST_MS)
+    }
+}
+
+/// How long a read waits for a value that is probably on its way, although nobody has a lease. The readers that one write of a load
+/// has woken would otherwise miss the key of its next.
+pub(super) fn further_write_ms(cx: &Ctx<'_>, key: Key<'_>, rule: &Rule) -> Option<u64> {
+    const GAP_MS_MAX: u64 = 100;
+    let woken_ms = Some(rule.counts.woken_ms.load(Relaxed)).filter(|woken_ms| *woken_ms > 0)?;
+    let left_ms = (woken_ms + GAP_MS_MAX).saturating_sub(cx.engine.clock.steady_ms());
+    let is_first_attempt = cx.session.is_of_client() || cx.session.is_forwarder();
+    (left_ms > 0 && is_first_attempt && frameworks::is_written_unread(key.bytes)).then_some(left_ms)
 }
 
 /// When a waiting read asks its leases again, and when it stops waiting.

@@ -2,12 +2,15 @@
 
 use super::{Ctx, ErrorReply, Intent, KeyOperation, purges, writes};
 use larder_base::cache_meta::CacheMeta;
+use larder_base::hash::ProcessHasher;
 use larder_base::stamp::Version;
 use larder_engine::key_watchers;
 use larder_operations::loads;
 use larder_rules::key_uses::KeyUse;
-use larder_rules::{LoadLease, Rule, RulePolicy};
+use larder_rules::{LoadLease, Rule, RulePolicy, frameworks, load_times};
 use larder_store::{Key, NewValue, OpenMiss, WriteTime};
+use std::hash::BuildHasher;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// How a value that is about to be written is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,6 +98,8 @@ struct LeasedWrite {
     is_fill: bool,
     /// Whether any client has got nil for it.
     answers_nil: bool,
+    /// Whether other readers have asked for the key during the load.
+    is_awaited: bool,
 }
 
 /// Applies the key's rule to a value that is to expire at `until`. Values from a primary have already been through its
@@ -194,10 +199,13 @@ fn apply_rule(
         };
     }
     let took_ms = leased.and_then(|leased| leased.took_ms);
+    if leased.is_some_and(|leased| leased.is_awaited) {
+        rule.counts.woken_ms.store(cx.engine.clock.steady_ms(), Relaxed);
+    }
     if took_ms.is_some() {
         rule.counts.breaker.record_success();
     }
-    if (policy.lease || policy.ttl_jitter > 0) && KeyUse::is_session_name(key.bytes) {
+    if (policy.lease || policy.ttl_jitter > 0) && frameworks::is_session(key.bytes) {
         warn_of(rule, KeyUse::Session);
     }
     if value.is_some()
@@ -210,7 +218,8 @@ fn apply_rule(
     if spec == ExpirySpec::Conditional && !is_marker {
         let is_new = value.is_some() && policy.lease && cx.store.entry(key).is_none();
         let is_fill = is_new && leased.is_some_and(|leased| leased.answers_nil);
-        if is_new && !is_fill {
+        // A lock has a TTL. WordPress stores rows with `NX` that it has not asked for.
+        if is_new && !is_fill && until.is_some() {
             warn_of(rule, KeyUse::Lock);
         } else if is_fill && (policy.ttl_jitter > 0 || policy.soft_ttl.is_some() || policy.early_refresh > 0.0) {
             warn_of(rule, KeyUse::ConditionalFill);
@@ -333,6 +342,11 @@ pub fn answers_lease(cx: &mut Ctx<'_>, key: Key<'_>) -> bool {
     with_lease(cx, key, |lease, _| is_missing || lease.has_begun()) == Some(true)
 }
 
+/// Identifies a key among the times of earlier loads.
+pub(super) fn history_hash(key: Key<'_>) -> u64 {
+    load_times::unversioned(key.bytes).map_or(key.place.hash, |name| ProcessHasher.hash_one(name))
+}
+
 /// Tells the lease of a key about a write.
 fn write_under_lease(cx: &mut Ctx<'_>, key: Key<'_>) -> Option<LeasedWrite> {
     if !cx.store.reports_changes(key) || cx.session.is_primary() {
@@ -347,9 +361,9 @@ fn write_under_lease(cx: &mut Ctx<'_>, key: Key<'_>) -> Option<LeasedWrite> {
             lease.forget_nils();
         }
         let took_ms = lease.write(now_ms);
-        lease.usual_ms.inspect(|took_ms| cx.engine.key_watchers.load_times.record(key.place.hash, *took_ms));
+        lease.usual_ms.inspect(|took_ms| cx.engine.key_watchers.load_times.record(history_hash(key), *took_ms));
         let answers_nil = lease.has_begun() || loads > 0;
-        LeasedWrite { took_ms, is_fill: answers_nil && !is_in_doubt, answers_nil }
+        LeasedWrite { took_ms, is_fill: answers_nil && !is_in_doubt, answers_nil, is_awaited: lease.is_contended() }
     })
 }
 

@@ -150,6 +150,9 @@ fn set(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         }
         return REPLIED;
     }
+    if is_if_missing && until.is_some() {
+        cx.store.note_exclusive_write(key);
+    }
     let has_condition = options.presence.is_some() || options.comparison.is_some();
     if !has_condition && until.is_some_and(|until| has_passed(until, cx.due_ms())) {
         writes::admit(cx, Intent::Operation(key, KeyOperation::Delete))?;

@@ -1,15 +1,16 @@
 //! Ends the waits of a client whose pool has no connection left for the loader's write.
 //!
 //! A pool lends the loader's connection to the next caller, who waits on it. Once all its connections wait, the write queues
-//! behind every other caller. The server sees two signs: a wait closes a cycle of lease holders, and the host, which has had
-//! several waits, begins no more. A pool that can grow looks the same when nobody else is calling. So one reader gets nil, as a
-//! *probe*. If its connection is back at once, callers are queueing for it, and they get nil until the queue is empty.
+//! behind every other caller. The server sees two signs: a wait closes a cycle of lease holders, and the host, which has several
+//! waiting connections, begins no more waits. A pool with room looks the same when nobody else is calling. So one reader gets nil,
+//! as a *probe*. If its connection is back at once, callers are queueing for it, and they get nil until the queue is empty. If
+//! not, the host's pool is known to hold that many waits.
 
-/// Fewer waits of a host are no sign of a full pool.
-const WAITS_MIN: u32 = 4;
+/// Fewer waiting connections of a host are no sign of a full pool.
+const WAITING_MIN: u32 = 4;
 
-/// Waits of a host belong together if they are less than this apart.
-const BURST_GAP_MS: u64 = 1000;
+/// For how long a host is known to hold a number of waits.
+const HOST_MEMORY_MS: u64 = 600_000;
 
 /// How long a host begins no wait before a probe. The time doubles with each probe that finds no queue.
 const QUIET_MS: u64 = 40;
@@ -19,17 +20,28 @@ const PROBE_MEMORY_MS: u64 = 10_000;
 /// A read that follows a nil this quickly comes from a caller that was queueing.
 const QUEUED_MS_MAX: u64 = 5;
 
-/// The latest waits that the connections of a host have begun. Times are milliseconds of a monotonic clock.
+/// The waits of a host's connections. Times are milliseconds of a monotonic clock.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct HostWaits {
+    waiting: u32,
     latest_ms: u64,
-    count: u32,
+    /// How many were waiting at the last probe that found no queue, and when that was.
+    harmless: u32,
+    probed_ms: u64,
 }
 
 impl HostWaits {
-    pub fn add(&mut self, now_ms: u64) {
-        let earlier = if now_ms < self.latest_ms + BURST_GAP_MS { self.count } else { 0 };
-        *self = HostWaits { latest_ms: now_ms, count: earlier.saturating_add(1) };
+    pub fn begin(&mut self, now_ms: u64) {
+        self.waiting += 1;
+        self.latest_ms = now_ms;
+    }
+
+    pub fn end(&mut self) {
+        self.waiting = self.waiting.saturating_sub(1);
+    }
+
+    fn may_be_full(&self, now_ms: u64) -> bool {
+        self.waiting >= WAITING_MIN && (self.waiting > self.harmless || now_ms > self.probed_ms + HOST_MEMORY_MS)
     }
 }
 
@@ -43,27 +55,33 @@ pub struct PoolProbe {
 }
 
 impl PoolProbe {
+    /// The earliest time after the start of a wait at which a probe may be due.
+    pub const FIRST_MS: u64 = QUIET_MS;
+
     /// Whether a read that has just arrived was queueing, and gets nil.
-    pub fn passes(&mut self, now_ms: u64) -> bool {
+    pub fn passes(&mut self, host: &mut HostWaits, now_ms: u64) -> bool {
         let is_queued = self.released_ms.is_some_and(|released_ms| now_ms <= released_ms + QUEUED_MS_MAX);
         if is_queued {
             *self = PoolProbe { released_ms: Some(now_ms), probes: 0 };
+            host.harmless = 0;
         }
         is_queued
     }
 
     /// How long a read that closes a cycle waits before it asks again. With 0 it gets nil.
-    pub fn wait_ms(&mut self, host: HostWaits, now_ms: u64) -> u64 {
+    pub fn wait_ms(&mut self, host: &mut HostWaits, now_ms: u64) -> u64 {
         if self.released_ms.is_some_and(|released_ms| now_ms > released_ms + PROBE_MEMORY_MS) {
             *self = PoolProbe::default();
         }
         let quiet_ms = QUIET_MS << self.probes;
-        if host.count < WAITS_MIN {
+        if !host.may_be_full(now_ms) {
             return quiet_ms;
         }
         let left_ms = (host.latest_ms.max(self.released_ms.unwrap_or(0)) + quiet_ms).saturating_sub(now_ms);
         if left_ms == 0 {
             *self = PoolProbe { released_ms: Some(now_ms), probes: PROBES_MAX.min(self.probes + 1) };
+            host.harmless = host.waiting;
+            host.probed_ms = now_ms;
         }
         left_ms
     }

@@ -411,6 +411,72 @@ fn waiting_reads_do_not_keep_the_loader_from_its_pool() {
 }
 
 #[test]
+fn the_second_read_waits_once_it_is_known_to_come_from_another_caller() {
+    for (writes, expected) in [(1, "$-1"), (2, "")] {
+        let mut lent = SharedConnection::new("lease on");
+        for _ in 0..2 {
+            lent.check(&["GET hot:1"], "$-1");
+        }
+        for _ in 0..writes {
+            lent.check(&["SET hot:1 v"], "+OK");
+        }
+        lent.check(&["GET hot:2"], "$-1");
+        lent.check(&["GET hot:2"], expected);
+    }
+}
+
+#[test]
+fn the_first_interval_remembers_a_slow_load_of_an_earlier_version() {
+    let key = |version: u32| format!("hot:query-605789b93f8cb387f9c8445b1e0ee8e1-2027010112000000{version}");
+    let mut shared = SharedConnection::new("lease on");
+    for (version, load_ms) in [(1, 400), (2, 5)] {
+        shared.other.check(&format!("GET {}", key(version)), "$-1");
+        shared.pass(load_ms);
+        shared.other.check(&format!("SET {} v", key(version)), "+OK");
+    }
+    shared.other.check(&format!("GET {}", key(3)), "$-1");
+    shared.check(&[&format!("GET {}", key(3))], "");
+    assert_eq!([shared.pass(599), shared.pass(1)], ["", "$-1"]);
+}
+
+#[test]
+fn a_pool_with_room_is_probed_once() {
+    let first = SharedConnection::new("lease on lease-wait 1s");
+    let mut pool: Vec<_> = (0..6).map(|_| SharedConnection::beside(first.other.connect())).collect();
+    for (key, probed) in [("hot:1", "$-1"), ("hot:2", "")] {
+        let read = format!("GET {key}");
+        pool[0].check(&[&read], "$-1");
+        pool[0].check(&[&read], "$-1");
+        for connection in &mut pool {
+            connection.check(&[&read], "");
+        }
+        assert_eq!(pool[0].pass(300), probed);
+        first.other.connect().check(&format!("SET {key} v"), "+OK");
+        for connection in &mut pool[1..] {
+            assert_eq!(connection.sent(), "$1 v");
+        }
+        pool[0].pass(300);
+    }
+}
+
+#[test]
+fn the_readers_of_a_page_of_django_wait_for_both_of_its_keys() {
+    const PAGE: &str = "hot:views.decorators.cache.cache_page.1";
+    let mut reader = SharedConnection::new("lease on");
+    reader.other.check("GET hot:header", "$-1");
+    reader.pass(10);
+    reader.check(&["GET hot:header"], "");
+    reader.other.check("SET hot:header h", "+OK");
+    assert_eq!(reader.sent(), "$1 h");
+    reader.check(&[&format!("GET {PAGE}")], "");
+    reader.other.check(&format!("SET {PAGE} p"), "+OK");
+    assert_eq!(reader.sent(), "$1 p");
+    // Another variant of the page may never come.
+    reader.check(&[&format!("GET {PAGE}2")], "");
+    assert_eq!(reader.pass(100), "$-1");
+}
+
+#[test]
 fn a_fill_passes_no_read_that_changes_a_ttl() {
     let mut shared = SharedConnection::new("lease on");
     shared.check(&["GET hot:1", "GETEX hot:1 PERSIST"], "$-1");

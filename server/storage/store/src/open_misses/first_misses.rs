@@ -48,6 +48,11 @@ impl FirstMisses {
         self.0[set].iter().find(|miss| miss.key == key)?.load_ms(now_ms)
     }
 
+    pub(super) fn contains(&self, db: usize, place: KeyPlace) -> bool {
+        let (set, key) = position(db, place);
+        self.0[set].iter().any(|miss| miss.key == key)
+    }
+
     /// Prefetches the set of a key.
     #[inline]
     pub(super) fn prefetch(&self, db: usize, place: KeyPlace) {

@@ -102,6 +102,8 @@ pub(crate) struct MissRound {
     pub took_ms: u64,
     /// How long the first writer's own load took, if it had one.
     pub own_ms: Option<u64>,
+    /// Whether a connection has missed the key twice.
+    has_reread: bool,
     /// The highest of its readers.
     pub reader: MissReader,
     /// The client that deleted the key during the load.
@@ -155,6 +157,8 @@ impl OpenMiss {
         self.round.misses += 1;
         if !load.is_look {
             self.loads.retain(|look| !(look.is_look && look.is_trusted && look.client == load.client));
+            self.round.has_reread |=
+                self.loads.iter().any(|earlier| earlier.is_trusted && earlier.client == load.client);
         }
         if self.loads.len() >= if self.has_rule() { RULED_LOADS_MAX } else { UNRULED_LOADS_MAX } {
             let oldest = self.loads.remove(0);
@@ -257,6 +261,12 @@ impl OpenMiss {
 
     pub fn load_count(&self, now_ms: u64) -> u64 {
         self.open_loads(now_ms).map(|load| u64::from(load.count)).sum()
+    }
+
+    /// Whether a connection has missed the key twice, and the next write makes one for each miss.
+    pub fn awaits_last_write_after_reread(&self, now_ms: u64) -> bool {
+        let round = &self.round;
+        round.has_reread && round.writes > 0 && round.writes + 1 == round.misses && round.expects_writes(now_ms)
     }
 
     pub fn has_load_of(&self, client: u64, now_ms: u64) -> bool {

@@ -126,10 +126,11 @@ fn count_duplicates(group: &mut GroupLoads, round: &mut MissRound, cause: Option
     let duplicates = round.writes - counted;
     group.note_activity(now_ms, now_ms);
     group.counts.duplicates += duplicates;
+    group.counts.wasted_ms += duplicates * round.took_ms;
     group.counts.expired_duplicates += if cause == Some(MissCause::Expired) { duplicates } else { 0 };
     group.counts.duplicated_loads += u64::from(counted == 1);
     if counted < 3 && round.writes >= 3 {
-        group.count_stampede();
+        group.count_stampede(now_ms);
         group.counts.warm_stampedes += u64::from(cause != Some(MissCause::Unknown));
         group.counts.mget_stampedes += u64::from(round.reader == MissReader::Mget);
         group.counts.unheld_stampedes += u64::from(round.reader == MissReader::Other);
@@ -223,6 +224,7 @@ impl Stripe {
             is_rare = is_stale || round.misses > 1;
         }
         let Some(took_ms) = took_ms else { return };
+        self.activity.first_loads.add(1);
         let weight = if is_rare { 1 } else { event_sampler::weight(SampledEvent::Load) };
         if weight > 0 {
             self.activity.with_group(db, key.bytes, now_ms, |group| {
@@ -263,6 +265,7 @@ impl Stripe {
         let took_ms_min = if is_refused { CONDITIONAL_LOAD_MS_MIN } else { 1 };
         let is_proven = round.counted > 0 || answer.own_ms.is_some();
         if answer.rank > 1 && is_proven && round.took_ms >= took_ms_min {
+            self.activity.duplicate_loads.add(round.writes - round.counted.max(1));
             let cause = self.miss_watch.cause(db, key.place);
             self.activity.with_group(db, key.bytes, now_ms, |group| {
                 group.client_id = context.client_id;

@@ -104,12 +104,21 @@ fn a_counter_is_neither_refreshed_nor_served_stale() {
 
 #[test]
 fn locks_counters_and_sessions_under_a_rule_are_reported() {
-    for (line, expected) in
-        [("SET hot:a v NX EX 9", "as locks"), ("INCR hot:a", "as counters"), ("SET hot:sessions.a v", "like sessions")]
-    {
+    for (line, expected) in [
+        ("SET hot:a v NX EX 9", "as locks"),
+        ("INCR hot:a", "as counters"),
+        ("SET hot:1:django.contrib.sessions.a v", "hold sessions"),
+    ] {
         let mut test = RuleTest::new(RULE);
-        for harmless in ["GET hot:1", "GET hot:1", "SET hot:1 v NX", "SET hot:1 v NX", "SET hot:obsession v", "INCR n"]
-        {
+        for harmless in [
+            "GET hot:1",
+            "GET hot:1",
+            "SET hot:1 v NX",
+            "SET hot:1 v NX",
+            "SET hot:sessions:1 v",
+            "SET hot:unread v NX",
+            "INCR n",
+        ] {
             test.client.run(harmless);
         }
         assert!(!test.client.run("CACHE.RULE EXPLAIN hot:1").contains("Keys of this rule"));

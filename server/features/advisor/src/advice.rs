@@ -1,0 +1,116 @@
+//! Puts the findings in order, so that their proposals can be applied as printed, and notes what was left out.
+
+use crate::evidence::Evidence;
+use crate::findings::{self, EVICTED_QUEUE, Finding};
+use crate::groups::{self, Group};
+use crate::proposal::{Proposal, quoted};
+use larder_rules::key_uses::KeyUse;
+use std::cmp::Reverse;
+
+const FINDINGS_MAX: usize = 20;
+
+pub struct Advice {
+    /// Lost data comes first, then what saves most. An exception precedes the rule that needs it.
+    pub findings: Vec<Finding>,
+    pub notes: Vec<Note>,
+}
+
+/// Something that the advisor has skipped, or cannot see.
+pub struct Note {
+    pub kind: &'static str,
+    pub prefix: Vec<u8>,
+    pub text: String,
+}
+
+pub fn of(evidence: &Evidence) -> Advice {
+    let groups = groups::of(evidence);
+    let mut findings = Vec::new();
+    let mut notes = Vec::new();
+    for group in &groups {
+        findings.extend(group.evicted_queues());
+        let (found, skipped) = judge(group);
+        findings.extend(found);
+        notes.extend(skipped.map(|text| Note { kind: "skipped", prefix: group.prefix.clone(), text }));
+    }
+    notes.truncate(FINDINGS_MAX);
+    for (prefix, rule) in &evidence.rules {
+        let fills_with_nx =
+            groups.iter().any(|group| group.prefix == *prefix && group.framework.is_some_and(|it| it.fills_with_nx));
+        let is_false_alarm = |finding: &Finding| fills_with_nx && finding.text == KeyUse::Lock.warning();
+        findings.extend(findings::of_rule(prefix, rule).into_iter().filter(|finding| !is_false_alarm(finding)));
+    }
+    findings.extend(findings::of_routing(evidence));
+    findings.sort_by_key(|finding| (finding.kind != EVICTED_QUEUE, Reverse(finding.saved_ms)));
+    if findings.len() > FINDINGS_MAX {
+        let text = format!("{} smaller findings.", findings.len() - FINDINGS_MAX);
+        notes.push(Note { kind: "skipped", prefix: Vec::new(), text });
+        findings.truncate(FINDINGS_MAX);
+    }
+    for known in groups::frameworks(evidence) {
+        let text = known.framework.limit.map(|limit| format!("these are keys of {}. {limit}", known.framework.name));
+        notes.extend(text.map(|text| Note { kind: "cannot see", prefix: known.root.clone(), text }));
+    }
+    Advice { findings: with_exceptions(findings, &groups, evidence), notes }
+}
+
+/// The findings about the loads of a group, and the reason if some were left out.
+fn judge(group: &Group<'_>) -> (Vec<Finding>, Option<String>) {
+    let mut found: Vec<Finding> = group.stampede().into_iter().collect();
+    found.extend(group.stale_writes());
+    found.extend(group.past_avalanche().or_else(|| group.coming_avalanche()));
+    let unfilled: Vec<Finding> = group.repeated_misses().into_iter().chain(group.new_misses()).collect();
+    if let Some(uncached) = &group.uncached {
+        let kind = found.first().or(unfilled.first()).map(|finding| finding.kind);
+        return (Vec::new(), kind.map(|kind| format!("signs of a {kind}, but these are {uncached}.")));
+    }
+    if group.other_uses() > 0 && group.other_uses() >= group.counts.loads / 20 {
+        for finding in &mut found {
+            if finding.proposal.take().is_some() {
+                finding.saved_ms = 0;
+                finding.text +=
+                    " Locks or counters share the prefix, so it gets no rule. Give them a prefix of their own.";
+            }
+        }
+    }
+    match group.framework.filter(|framework| framework.marker.is_none() && !unfilled.is_empty()) {
+        Some(framework) => {
+            (found, Some(format!("misses that no write follows. No marker for missing rows suits {}.", framework.name)))
+        }
+        None => (found.into_iter().chain(unfilled).collect(), None),
+    }
+}
+
+/// Adds a rule without fields for all sessions, locks and counters that a proposal would cover. The longest prefix wins.
+fn with_exceptions(findings: Vec<Finding>, groups: &[Group<'_>], evidence: &Evidence) -> Vec<Finding> {
+    let mut uncached = groups::known_uncached(evidence);
+    uncached.extend(groups.iter().filter_map(|group| Some((group.prefix.clone(), group.uncached.clone()?))));
+    uncached.sort_by_key(|(prefix, _)| prefix.len());
+    let mut excepted: Vec<&[u8]> = Vec::new();
+    let mut all = Vec::new();
+    for finding in findings {
+        let covering = finding.proposal.as_ref().filter(|it| !it.fields.is_empty() && finding.kind != EVICTED_QUEUE);
+        for (prefix, what) in &uncached {
+            let Some(covering) = covering.map(|it| &it.prefix).filter(|it| prefix.starts_with(it) && prefix != *it)
+            else {
+                continue;
+            };
+            let rule = evidence.rule_over(prefix);
+            let is_spared = |own: &[u8]| own.len() > covering.len() && prefix.starts_with(own);
+            if rule.is_some_and(|(own, _)| is_spared(own)) || excepted.iter().any(|own| is_spared(own)) {
+                continue;
+            }
+            excepted.push(prefix);
+            let exception = |rule| Proposal::set(prefix, rule, &["lease", "off"]);
+            all.push(Finding {
+                kind: "exception",
+                prefix: prefix.clone(),
+                text: format!("these are {what}. This keeps them out of the rule for {}.", quoted(covering)),
+                saved_ms: 0,
+                loads: None,
+                proposal: exception(rule).or_else(|| exception(None)),
+            });
+        }
+        all.push(finding);
+    }
+    all
+}
