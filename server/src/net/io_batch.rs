@@ -320,8 +320,11 @@ mod tests {
         let much = vec![b'x'; 64 << 20];
         let transferred = send_all(&mut calls, &[(&deaf, &much), (&one, b"first")]);
         assert!(transferred[0] < much.len() && transferred[1] == 5, "{transferred:?}");
-        // This fills the socket's buffers, after which it takes nothing.
-        while send_all(&mut calls, &[(&deaf, &much)]) != [0] {}
+        // This fills the socket's buffers, after which it takes nothing. A delayed acknowledgement makes room once more.
+        for pause_ms in [250, 0] {
+            while send_all(&mut calls, &[(&deaf, &much)]) != [0] {}
+            std::thread::sleep(std::time::Duration::from_millis(pause_ms));
+        }
         for _ in 0..3 {
             let transferred = send_all(&mut calls, &[(&deaf, &much), (&gone, b"x"), (&one, b", next")]);
             assert_eq!((transferred[0], transferred[2]), (0, 6));
