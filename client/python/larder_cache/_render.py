@@ -222,6 +222,9 @@ class Render:
 
     async def _failures(self, key: bytes) -> int:
         # The count is the value's length, since a GET could wait under a rule with leases.
+        # The server would take a STRLEN of a missing key for the start of a load.
+        if not await self._call("EXISTS", failures_key(key)):
+            return 0
         return int(await self._call("STRLEN", failures_key(key)) or 0)
 
     async def _count_failures(self, key: bytes, count: int) -> None:

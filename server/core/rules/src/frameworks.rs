@@ -9,14 +9,14 @@ use super::key_uses::KeyUse;
 /// How a key of a framework is recognised, and where its root ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeySign {
-    /// The root is followed by this text.
+    /// The root is followed by this text, and ends with no letter or digit.
     After(&'static str),
     /// The root ends with this text.
     Through(&'static str),
+    /// The root has the first text, and ends with the second.
+    ThroughBoth(&'static str, &'static str),
     /// The key begins with this text, and the root is empty.
     Start(&'static str),
-    /// The root ends with the name that follows this text, and a colon.
-    NameAfter(&'static str),
     /// The root is `:VERSION:`.
     Version,
     /// The root ends with `:VERSION:`, and the rest is a SHA-1 hash.
@@ -78,6 +78,7 @@ pub const FRAMEWORKS: &[Framework] = &[
         scope: RuleScope::Together(DJANGO_PAGES),
         ..FRAMEWORK
     },
+    Framework { name: "Django's fragments", signs: &[KeySign::After("template.cache.")], ..FRAMEWORK },
     Framework {
         name: "django-cachalot",
         signs: &[KeySign::VersionAndHash],
@@ -88,7 +89,7 @@ pub const FRAMEWORKS: &[Framework] = &[
     },
     Framework {
         name: "Django",
-        signs: &[KeySign::Version, KeySign::After(DJANGO_SESSIONS), KeySign::After("template.cache.")],
+        signs: &[KeySign::Version, KeySign::After(DJANGO_SESSIONS)],
         uncached: &[(DJANGO_SESSIONS, KeyUse::Session)],
         stale_fields: "stale-while-revalidate 5m",
         marker: Some("django"),
@@ -115,17 +116,18 @@ pub const FRAMEWORKS: &[Framework] = &[
     },
     Framework {
         name: "Keyv",
-        signs: &[KeySign::NameAfter("sets:namespace:"), KeySign::Through("keyv:")],
+        signs: &[KeySign::ThroughBoth("sets:namespace:", ":"), KeySign::Through("keyv:")],
         stale_fields: "soft-ttl 1m",
         ..FRAMEWORK
     },
     Framework {
         name: "Laravel",
         signs: &[
-            KeySign::Through("laravel_cache_:"),
+            KeySign::ThroughBoth("_database_", "_cache_:"),
+            KeySign::ThroughBoth("_database_", "_cache:"),
+            KeySign::ThroughBoth("_database_", "_cache_"),
+            KeySign::ThroughBoth("-database-", "-cache-"),
             KeySign::Through("laravel_cache:"),
-            KeySign::Through("laravel_cache_"),
-            KeySign::Through("laravel-cache-"),
         ],
         scope: RuleScope::EachNameButNotRoot,
         uncached: &[
@@ -146,9 +148,15 @@ pub const FRAMEWORKS: &[Framework] = &[
         ..FRAMEWORK
     },
     Framework {
-        name: "Spring",
-        signs: &[KeySign::After("spring:session:"), KeySign::Through("::")],
+        name: "Spring Session",
+        signs: &[KeySign::After("spring:session:")],
+        scope: RuleScope::NoRule,
         uncached: &[("spring:session:", KeyUse::Session)],
+        ..FRAMEWORK
+    },
+    Framework {
+        name: "Spring",
+        signs: &[KeySign::Through("::")],
         stale_fields: "stale-while-revalidate 5m",
         ..FRAMEWORK
     },
@@ -194,13 +202,16 @@ impl KeySign {
     fn root_len(self, key: &[u8]) -> Option<usize> {
         const SHA1_LEN: usize = 40;
         match self {
-            KeySign::After(text) => end_of(text, key).map(|end| end - text.len()),
-            KeySign::Through(text) => end_of(text, key),
-            KeySign::Start(text) => key.starts_with(text.as_bytes()).then_some(0),
-            KeySign::NameAfter(text) => {
-                let start = end_of(text, key)?;
-                Some(start + end_of(":", &key[start..])?)
+            KeySign::After(text) => {
+                let root = &key[..end_of(text, key)? - text.len()];
+                (!root.last().is_some_and(u8::is_ascii_alphanumeric)).then_some(root.len())
             }
+            KeySign::Through(text) => end_of(text, key),
+            KeySign::ThroughBoth(first, second) => {
+                let start = end_of(first, key)?;
+                Some(start + end_of(second, &key[start..])?)
+            }
+            KeySign::Start(text) => key.starts_with(text.as_bytes()).then_some(0),
             KeySign::Version => version_len(key),
             KeySign::VersionAndHash => {
                 let colon = end_of(":", key)? - 1;
@@ -231,6 +242,14 @@ pub fn is_session(key: &[u8]) -> bool {
     // Every write under a rule asks, so most keys are ruled out first.
     key.windows(4).any(|part| part.eq_ignore_ascii_case(b"sess"))
         && recognise(key).is_some_and(|(framework, root)| framework.use_of(&key[root.len()..]) == Some(KeyUse::Session))
+}
+
+/// Whether a prefix is named as those of sessions often are. That only keeps the rule of other keys off it.
+pub fn may_hold_sessions(prefix: &[u8]) -> bool {
+    let is_session = |word: &[u8]| {
+        ["sess", "session", "sessions", "sid"].iter().any(|name| word.eq_ignore_ascii_case(name.as_bytes()))
+    };
+    prefix.split(|byte| !byte.is_ascii_alphabetic()).any(is_session)
 }
 
 /// Whether a framework writes such a key at the end of another key's load, without having read it. Django reads a page only

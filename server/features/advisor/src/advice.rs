@@ -4,6 +4,7 @@ use crate::evidence::Evidence;
 use crate::findings::{self, EVICTED_QUEUE, Finding};
 use crate::groups::{self, Group};
 use crate::proposal::{Proposal, quoted};
+use larder_rules::frameworks;
 use larder_rules::key_uses::KeyUse;
 use std::cmp::Reverse;
 
@@ -46,6 +47,7 @@ pub fn of(evidence: &Evidence) -> Advice {
         notes.push(Note { kind: "skipped", prefix: Vec::new(), text });
         findings.truncate(FINDINGS_MAX);
     }
+    drop_covered_proposals(&mut findings, evidence);
     for known in groups::frameworks(evidence) {
         let text = known.framework.limit.map(|limit| format!("these are keys of {}. {limit}", known.framework.name));
         notes.extend(text.map(|text| Note { kind: "cannot see", prefix: known.root.clone(), text }));
@@ -61,7 +63,7 @@ fn judge(group: &Group<'_>) -> (Vec<Finding>, Option<String>) {
     let unfilled: Vec<Finding> = group.repeated_misses().into_iter().chain(group.new_misses()).collect();
     if let Some(uncached) = &group.uncached {
         let kind = found.first().or(unfilled.first()).map(|finding| finding.kind);
-        return (Vec::new(), kind.map(|kind| format!("signs of a {kind}, but these are {uncached}.")));
+        return (Vec::new(), kind.map(|kind| format!("signs of a {kind}, but the prefix holds {uncached}.")));
     }
     if group.other_uses() > 0 && group.other_uses() >= group.counts.loads / 20 {
         for finding in &mut found {
@@ -80,10 +82,32 @@ fn judge(group: &Group<'_>) -> (Vec<Finding>, Option<String>) {
     }
 }
 
+/// Drops the proposal of a new rule if another would give its keys the same fields.
+fn drop_covered_proposals(findings: &mut [Finding], evidence: &Evidence) {
+    let proposals: Vec<Proposal> = findings.iter().filter_map(|finding| finding.proposal.clone()).collect();
+    for finding in findings {
+        let Some(own) = finding.proposal.as_ref().filter(|own| !own.fields.is_empty()) else { continue };
+        let present_len = evidence.rule_over(&own.prefix).map_or(0, |(prefix, _)| prefix.len());
+        let outer =
+            proposals.iter().filter(|other| own.prefix.starts_with(&other.prefix) && other.prefix != own.prefix);
+        let nearest = outer.max_by_key(|other| other.prefix.len());
+        if let Some(other) = nearest.filter(|other| other.prefix.len() >= present_len && other.fields == own.fields) {
+            finding.text += &format!(" The rule for {} covers these keys too.", quoted(&other.prefix));
+            finding.proposal = None;
+        }
+    }
+}
+
 /// Adds a rule without fields for all sessions, locks and counters that a proposal would cover. The longest prefix wins.
 fn with_exceptions(findings: Vec<Finding>, groups: &[Group<'_>], evidence: &Evidence) -> Vec<Finding> {
     let mut uncached = groups::known_uncached(evidence);
     uncached.extend(groups.iter().filter_map(|group| Some((group.prefix.clone(), group.uncached.clone()?))));
+    for group in groups {
+        if frameworks::may_hold_sessions(&group.prefix) && findings.iter().all(|finding| finding.prefix != group.prefix)
+        {
+            uncached.push((group.prefix.clone(), "probably sessions".to_owned()));
+        }
+    }
     uncached.sort_by_key(|(prefix, _)| prefix.len());
     let mut excepted: Vec<&[u8]> = Vec::new();
     let mut all = Vec::new();

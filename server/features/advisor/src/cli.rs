@@ -63,7 +63,7 @@ fn run(options: &ConnectOptions, config: &Config, is_json: bool) -> Result<(), N
         });
         format!("{report}\n")
     } else {
-        findings_text(&findings) + &notes_text(&notes) + &misses_text(&evidence)
+        findings_text(&findings, &notes) + &notes_text(&notes) + &misses_text(&evidence)
     });
     Ok(())
 }
@@ -73,10 +73,11 @@ pub fn findings_json(reply: &Reply) -> Option<Value> {
     Some(advice::of(&read_evidence(reply)?.0).findings.iter().map(finding_json).collect())
 }
 
-fn findings_text(findings: &[Finding]) -> String {
+fn findings_text(findings: &[Finding], notes: &[Note]) -> String {
     let prefixes = findings.iter().map(|finding| quoted(&finding.prefix).len());
     let Some(width) = prefixes.max().map(|width| width.min(PREFIX_WIDTH_MAX)) else {
-        return "Nothing was found that hurts the database.\n\n".to_owned();
+        let text = if notes.is_empty() { "Nothing was found that hurts the database." } else { "No rule is proposed." };
+        return format!("{text}\n\n");
     };
     let text = |Finding { kind, prefix, text, proposal, .. }: &Finding| {
         let command =

@@ -153,7 +153,7 @@ impl Group<'_> {
         let least = counts.loads;
         let most = if changes.is_empty() { loads } else { loads.saturating_sub(spared) };
         let effect = match most {
-            _ if changes.is_empty() => String::new(),
+            _ if changes.is_empty() || Proposal::set(&self.prefix, self.rule, &changes).is_none() => String::new(),
             most if most == least => format!(" This rule would leave {least}."),
             most => format!(" This rule would leave {least} to {most}."),
         };

@@ -12,6 +12,7 @@ fn keys_are_recognised_behind_any_prefix() {
         ("salt:wp:options:alloptions", Some(("WordPress", "salt:wp:"))),
         ("sets:namespace:system-cache:system-cache:c029f644", Some(("Keyv", "sets:namespace:system-cache:"))),
         ("laravel_database_laravel_cache_:users:1", Some(("Laravel", "laravel_database_laravel_cache_:"))),
+        ("shop-database-shop-cache-menu", Some(("Laravel", "shop-database-shop-cache-"))),
         ("views/products/show:8f3a/products/1", Some(("Rails", ""))),
         ("products::42", Some(("Spring", "products::"))),
         ("bull:mail:wait", Some(("job queues", ""))),
@@ -42,7 +43,7 @@ fn sign_text(sign: &KeySign) -> String {
         KeySign::After(text) => format!("`…{text}`"),
         KeySign::Through(text) => format!("`…{text}`"),
         KeySign::Start(text) => format!("`{text}`"),
-        KeySign::NameAfter(text) => format!("`{text}NAME:`"),
+        KeySign::ThroughBoth(first, second) => format!("`…{first}NAME{second}`"),
         KeySign::Version => "`:1:`".to_owned(),
         KeySign::VersionAndHash => "`:1:` and a SHA-1 hash".to_owned(),
     }

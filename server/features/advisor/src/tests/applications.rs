@@ -151,3 +151,16 @@ fn a_slow_query_counts_among_many_quick_ones() {
     }
     assert_eq!(shop.advice(), ["stampede: CACHE.RULE SET query: lease on"]);
 }
+
+#[test]
+fn one_rule_covers_nested_prefixes_and_spares_their_sessions() {
+    let mut shop = Application::new();
+    for key in ["app:1", "app:page:1"] {
+        shop.stampedes(&format!("GET {key}"), &format!("SET {key} v PX 1000"));
+    }
+    shop.load(0..1, "GET app:session:1", 10, "SET app:session:1 v EX 600");
+    assert_eq!(
+        shop.advice(),
+        ["exception: CACHE.RULE SET app:session: lease off", "stampede: CACHE.RULE SET app: lease on", "stampede: "]
+    );
+}
