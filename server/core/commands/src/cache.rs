@@ -33,7 +33,9 @@ use larder_operations::rules;
 use larder_rules::rule_set::{RULES_MAX, check_prefix};
 use larder_rules::{AbsentMarker, Rule, RuleError, RulePolicy};
 use larder_store::TenantUsages;
-pub use purges::{discard_outdated, miss_rule, restore_counter, yields_to_later_load};
+pub use purges::{
+    continues_discarded, discard_outdated, expire_discarded, miss_rule, restore_counter, yields_to_later_load,
+};
 pub use read::{
     count_hit, count_nil_of_node, count_read, get, get_many, get_view, is_plain_hit, may_fill, note_reader, read_hash,
     reply_without_lease, request_load,

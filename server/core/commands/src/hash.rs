@@ -151,6 +151,7 @@ fn hsetnx(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         hash.set(field, value, ExpiryUpdate::Clear, &limits);
     }
     drop(hash);
+    cx.session.leases.last_exempt = key.place.hash;
     cx.event_if(is_new, EventClass::Hash, "hset", key.bytes);
     if is_new {
         // The field may have expired here but still exist on a replica, so HSETNX is replicated as HSET.

@@ -152,7 +152,7 @@ fn getset(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let key = args.key()?;
     let value = args.word()?;
     reply_value(cx, key)?;
-    set_with_rule(cx, key, value, (None, None), ExpiryOption::Unspecified, SetMode::Plain);
+    set_with_rule(cx, key, value, (None, None), ExpiryOption::Unspecified, SetMode::Exchange);
     REPLIED
 }
 

@@ -108,10 +108,10 @@ pub struct LeaseUse {
     pub granted_in_read: u64,
     /// The hash of the key that it has last written after a nil, and the token of that nil.
     pub last_load: Option<(u64, u64)>,
-    /// Its last write that answered a nil. The loader's next writes share its fate.
+    /// Its last write that answered a nil of its own. The loader's next writes share its fate.
     pub last_fill: Option<LastFill>,
-    /// The hash of the collection that it has last used as a counter or a lock.
-    pub last_counter: u64,
+    /// The hash of the key that it has last used as a counter or a lock.
+    pub last_exempt: u64,
     /// Whether several callers use the connection at the same time: it has sent a request before another had its reply.
     pub is_shared: bool,
     /// When the first wait among the unanswered requests began, in `Clock::steady_ms`. Later waits count from there too, so
@@ -119,7 +119,7 @@ pub struct LeaseUse {
     pub waiting_since_ms: Option<u64>,
 }
 
-/// A write under a rule with leases that has answered a nil.
+/// The write at the end of a load under a lease.
 #[derive(Clone, Copy, Debug)]
 pub struct LastFill {
     pub rule_id: usize,
@@ -197,7 +197,7 @@ impl Session {
                 granted_in_read: 0,
                 last_load: None,
                 last_fill: None,
-                last_counter: 0,
+                last_exempt: 0,
                 is_shared: false,
                 waiting_since_ms: None,
             },

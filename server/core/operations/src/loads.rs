@@ -3,7 +3,6 @@
 use larder_engine::blocking::BlockedOn;
 use larder_engine::{Engine, key_watchers};
 use larder_rules::Rule;
-use std::sync::atomic::Ordering::Relaxed;
 
 /// Ends the load of a key. The next client that waits to load a key of the same rule gets its lease.
 pub fn end(engine: &Engine, key: &[u8], token: u64) {
@@ -23,15 +22,15 @@ pub fn outdate(engine: &Engine, prefix: &[u8], concerns: impl Fn(usize, &[u8]) -
     }
 }
 
-/// Tells the rules that keys with a prefix are being purged. Their loaders may write other keys than those that they missed.
+/// Tells the rules that keys with a prefix are being purged. In a cluster, the loader of another shard's key may write them.
 pub fn note_purge(engine: &Engine, prefix: &[u8]) {
-    if !engine.rules.has_any() {
+    if !engine.rules.has_any() || !engine.cluster.is_on() {
         return;
     }
     let now_ms = engine.clock.steady_ms();
     for rule in engine.rules.all().iter() {
         if rule.policy.lease && (rule.prefix.starts_with(prefix) || prefix.starts_with(&rule.prefix)) {
-            rule.counts.purged_until_ms.store(now_ms + rule.policy.lease_time.as_millis() as u64, Relaxed);
+            rule.counts.doubt_unread_keys(now_ms + rule.policy.lease_time.as_millis() as u64);
         }
     }
 }

@@ -119,8 +119,7 @@ pub struct RuleStats {
     pub lent_connections: RecentSign,
     /// When a write last ended a load that others had asked for, in milliseconds of a monotonic clock.
     pub woken_ms: AtomicU64,
-    /// Until when a load may run that began before the last flush, clear or search by pattern, on the same clock.
-    pub purged_until_ms: AtomicU64,
+    doubt_until_ms: AtomicU64,
 }
 
 /// Something that the clients of a rule have done in the last ten minutes. Times are milliseconds of a monotonic clock.
@@ -143,6 +142,16 @@ impl RuleStats {
     /// Tells the rule from others. Not 0.
     pub fn id(&self) -> usize {
         std::ptr::from_ref(self).addr()
+    }
+
+    /// Until this time, the keys that frameworks [write unread](crate::frameworks::is_written_unread) may come from an outdated
+    /// load, on any connection.
+    pub fn doubt_unread_keys(&self, until_ms: u64) {
+        self.doubt_until_ms.fetch_max(until_ms, Relaxed);
+    }
+
+    pub fn doubts_unread_keys(&self, now_ms: u64) -> bool {
+        now_ms < self.doubt_until_ms.load(Relaxed)
     }
 
     /// Records a GET that waited on this node while another node's key was loading.

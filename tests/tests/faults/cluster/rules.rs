@@ -197,3 +197,29 @@ fn forwarded(cluster: &Cluster, node: usize) -> u64 {
     let count = info.lines().find_map(|line| line.strip_prefix("larder_forwarded_commands:")?.parse().ok());
     count.expect("INFO has the field")
 }
+
+#[test]
+fn a_search_by_pattern_outdates_the_loads_of_all_shards() {
+    let _turn = side_by_side();
+    let mut cluster = Cluster::prepare(2, &[("--cluster-replicas", "0"), ("--rule", "hot: lease on lease-time 10m")]);
+    let address = larder_tests::free_address();
+    cluster.set(0, "--forward-port", &address.port().to_string());
+    cluster.run_until_settled();
+    let mut loader = cluster.client_at(0, address);
+    let mut editor = cluster.client_at(0, address);
+    let key_of = |shard, name: &str| {
+        (0..).map(|number| format!("hot:{name}{number}")).find(|key| cluster.primary_of(key) == shard).unwrap()
+    };
+    for shard in 0..2 {
+        let header = key_of(shard, "header");
+        let page = key_of(1 - shard, "views.decorators.cache.cache_page.");
+        loader.check(&format!("GET {header}"), "nil");
+        editor.call("KEYS hot:*");
+        for key in [&header, &page] {
+            loader.check(&format!("SET {key} old"), "OK");
+            editor.check(&format!("GET {key}"), "nil");
+            editor.check(&format!("SET {key} new"), "OK");
+            loader.check(&format!("GET {key}"), "new");
+        }
+    }
+}

@@ -12,9 +12,8 @@ use larder_operations::loads;
 use larder_operations::recording::Replicate;
 use larder_rules::{LoadLease, Rule, frameworks};
 use larder_store::{Key, MissRule, NewValue, OpenLoad};
-use std::sync::atomic::Ordering::Relaxed;
 
-/// For how long after a fill the same connection's writes of unread keys belong to that load.
+/// For how long after an outdated write those of unread keys may belong to that load.
 const FURTHER_WRITES_MS: u64 = 1000;
 
 /// Outdates the loads of a key if it was purged since they began: itself, by its prefix, or by one of these tags. Otherwise
@@ -94,14 +93,18 @@ fn discard_by_rule(
         return false;
     }
     cx.session.leases.last_load = apply(cx, key, &[]).map(|token| (key.place.hash, token));
-    let is_conditional = is_conditional || cx.session.atomic.is_some_and(|run| run.is_conditional);
+    if is_conditional {
+        cx.session.leases.last_exempt = key.place.hash;
+    }
+    let is_conditional =
+        is_conditional || cx.session.atomic.is_some_and(|run| run.is_conditional) || renews_lock(cx, key);
     let engine = cx.engine;
     let is_discarded = engine.rules.with_rule(key.bytes, |rule| {
         let is_marker = || rule.policy.negative_ttl.is_some() && rule.policy.is_marker(value.bytes);
         let is_discarded = rule.policy.lease
             && rule.policy.shorten_doubtful
             && (!is_conditional || is_marker())
-            && count_if_outdated(cx, key, rule);
+            && count_if_outdated(cx, key, rule, value.bytes);
         if is_discarded {
             rule.counts.doubtful.add(1);
         }
@@ -117,15 +120,28 @@ fn discard_by_rule(
     true
 }
 
+/// Whether a write replaces a lock or a counter: the connection has just written it with a condition, or it has a TTL and lacks the
+/// write time of cached data.
+fn renews_lock(cx: &Ctx<'_>, key: Key<'_>) -> bool {
+    let is_own = cx.session.leases.last_exempt == key.place.hash;
+    cx.store.entry(key).is_some_and(|entry| {
+        entry.object().is_none() && entry.write_time().is_none() && (is_own || entry.expiry().is_some())
+    })
+}
+
 /// Whether a write is outdated. If so, it ends a load in the record.
-fn count_if_outdated(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule) -> bool {
+fn count_if_outdated(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, value: &[u8]) -> bool {
     let now_ms = cx.now_ms();
     let steady_ms = cx.engine.clock.steady_ms();
     let id = cx.session.client.id;
     // The clients of another node share its connection.
     let is_direct = !cx.session.is_forwarder();
+    if cx.store.open_miss(key).is_some_and(|miss| miss.take_ended_outdated(id, now_ms)) {
+        return true;
+    }
     let Some(miss) = cx.store.open_miss(key).filter(|miss| miss.has_loads(now_ms) || miss.is_in_doubt(now_ms)) else {
-        return follows_outdated_fill(cx, key, rule);
+        // Without a record, an increment could not restore a counter.
+        return follows_outdated_fill(cx, key, rule) && parse_i64(value).is_none();
     };
     let has_missed = miss.has_load_of(id, now_ms);
     if is_direct && !has_missed && miss.has_loads(now_ms) {
@@ -139,24 +155,24 @@ fn count_if_outdated(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule) -> bool {
     let is_outdated = miss.is_outdated(client, now_ms);
     if is_outdated {
         miss.discard(client, now_ms);
+        if !frameworks::is_written_unread(key.bytes) {
+            rule.counts.doubt_unread_keys(steady_ms + FURTHER_WRITES_MS);
+        }
     }
-    if is_direct && has_missed {
-        cx.session.leases.last_fill = Some(LastFill { rule_id: rule.counts.id(), at_ms: now_ms, is_outdated });
-    }
+    let fill = LastFill { rule_id: rule.counts.id(), at_ms: now_ms, is_outdated };
+    cx.session.leases.last_fill = (is_direct && has_missed && !cx.session.leases.is_shared).then_some(fill);
     is_outdated
 }
 
-/// Whether the write of a key that nobody has missed belongs to an outdated load of another key. That load may have run on another
-/// connection or node, so some keys of frameworks are doubted after every purge.
+/// Whether the write of a key that nobody has missed belongs to an outdated load of another key.
 fn follows_outdated_fill(cx: &Ctx<'_>, key: Key<'_>, rule: &Rule) -> bool {
-    let is_of_this_load =
-        |fill: &LastFill| fill.rule_id == rule.counts.id() && cx.now_ms().abs_diff(fill.at_ms) <= FURTHER_WRITES_MS;
-    match cx.session.leases.last_fill.filter(is_of_this_load) {
-        Some(fill) => fill.is_outdated,
-        None => {
-            cx.engine.clock.steady_ms() < rule.counts.purged_until_ms.load(Relaxed)
-                && frameworks::is_written_unread(key.bytes)
-        }
+    let is_recent =
+        |fill: LastFill| fill.rule_id == rule.counts.id() && cx.now_ms().abs_diff(fill.at_ms) <= FURTHER_WRITES_MS;
+    let steady_ms = cx.engine.clock.steady_ms();
+    match cx.session.leases.last_fill.filter(|fill| is_recent(*fill)) {
+        Some(fill) if fill.is_outdated => true,
+        Some(_) if !rule.counts.pooled_fills.is_recent(steady_ms) && !cx.engine.cluster.is_on() => false,
+        _ => rule.counts.doubts_unread_keys(steady_ms) && frameworks::is_written_unread(key.bytes),
     }
 }
 
@@ -197,6 +213,20 @@ pub fn yields_to_later_load(cx: &mut Ctx<'_>, key: Key<'_>) -> bool {
         true
     });
     yields == Some(true)
+}
+
+/// Whether an `APPEND` to a missing key continues a value that was discarded, and is discarded too.
+pub fn continues_discarded(cx: &mut Ctx<'_>, key: Key<'_>) -> bool {
+    let id = cx.session.client.id;
+    let now_ms = cx.now_ms();
+    cx.store.open_miss(key).is_some_and(|miss| miss.has_ended_outdated(id, now_ms)) && cx.store.peek(key).is_none()
+}
+
+/// Gives a discarded integer the expiry that was meant for its key.
+pub fn expire_discarded(cx: &mut Ctx<'_>, key: Key<'_>, until: u64) {
+    if let Some((_, expiry)) = cx.store.open_miss(key).and_then(|miss| miss.discarded_integer.as_mut()) {
+        *expiry = Some(until);
+    }
 }
 
 /// Stores the integer that was discarded for a missing key, because an increment shows it to be a counter.

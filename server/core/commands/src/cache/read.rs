@@ -227,8 +227,11 @@ pub fn reply_without_lease(cx: &mut Ctx<'_>, key: Key<'_>, view: &impl ValueView
         rule.counts.misses.add(1);
         LeaseDecision::Nil
     });
+    // A value that `NX` wrote may be a lock, whose expiry a script or a transaction with `WATCH` has to see.
+    let may_check_lock = cx.session.atomic.is_some_and(|run| run.is_conditional)
+        && cx.store.stale_entry(key).is_some_and(|entry| entry.write_time().is_none());
     match verdict {
-        Some(LeaseDecision::Stale) => reply_value(cx, key, ValueAge::Stale, view),
+        Some(LeaseDecision::Stale) if !may_check_lock => reply_value(cx, key, ValueAge::Stale, view),
         _ => reply_nil(cx, key),
     }
 }

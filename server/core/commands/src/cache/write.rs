@@ -136,7 +136,7 @@ fn is_counter_or_lock(cx: &Ctx<'_>, key: Key<'_>) -> bool {
         return entry.write_time().is_none();
     }
     // Libraries build locks, semaphores and rate limiters from collections and scripts, and count on their TTLs.
-    cx.session.in_script() || cx.session.leases.last_counter == key.place.hash
+    cx.session.in_script() || cx.session.leases.last_exempt == key.place.hash
 }
 
 /// Notes that a collection is incremented, so that a rule leaves its next TTL alone.
@@ -144,7 +144,7 @@ fn is_counter_or_lock(cx: &Ctx<'_>, key: Key<'_>) -> bool {
 pub fn note_counter(cx: &mut Ctx<'_>, key: Key<'_>) {
     cx.store.note_other_use(key);
     if cx.engine.rules.has_any() {
-        cx.session.leases.last_counter = key.place.hash;
+        cx.session.leases.last_exempt = key.place.hash;
         warn_of_counter(cx, key);
     }
 }
@@ -228,9 +228,8 @@ fn apply_rule(
         return Retention { meta: CacheMeta::new(grace_ms, 0), ..Retention::without_rule(until) };
     }
     let negative_until = policy.negative_ttl.filter(|_| is_marker).map(|ttl| now + millis(ttl));
-    // A script that reads and then writes may be taking a lock.
-    let is_relative =
-        spec == ExpirySpec::Relative && !cx.session.atomic.is_some_and(|run| run.is_script && run.is_conditional);
+    // A script or transaction that builds on a read may be taking a lock.
+    let is_relative = spec == ExpirySpec::Relative && !cx.session.atomic.is_some_and(|run| run.is_conditional);
     let expiry_ms = until.map(|until| if is_relative { add_jitter(until, now, policy) } else { until });
     if expiry_ms != until {
         rule.counts.ttls_shortened.add(1);
@@ -354,15 +353,18 @@ fn write_under_lease(cx: &mut Ctx<'_>, key: Key<'_>) -> Option<LeasedWrite> {
     }
     cx.store.notify_listener();
     let now_ms = cx.now_ms();
-    let (loads, is_in_doubt) =
-        cx.store.open_miss(key).map_or((0, false), |miss| (miss.load_count(now_ms), miss.is_in_doubt(now_ms)));
+    let id = cx.session.client.id;
+    let miss = cx.store.open_miss(key).map(|miss| &*miss);
+    let has_loads = miss.is_some_and(|miss| miss.has_loads(now_ms));
+    let is_in_doubt = miss.is_some_and(|miss| miss.is_in_doubt(now_ms));
+    let is_last = !miss.is_some_and(|miss| miss.outlasts_write_of(id, now_ms));
     with_lease(cx, key, |lease, now_ms| {
-        if loads <= 1 && !is_in_doubt {
+        if is_last {
             lease.forget_nils();
         }
         let took_ms = lease.write(now_ms);
         lease.usual_ms.inspect(|took_ms| cx.engine.key_watchers.load_times.record(history_hash(key), *took_ms));
-        let answers_nil = lease.has_begun() || loads > 0;
+        let answers_nil = lease.has_begun() || has_loads;
         LeasedWrite { took_ms, is_fill: answers_nil && !is_in_doubt, answers_nil, is_awaited: lease.is_contended() }
     })
 }

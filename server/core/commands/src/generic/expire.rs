@@ -85,6 +85,8 @@ fn expire(cx: &mut Ctx<'_>, args: &mut Args<'_>, unit: TimeUnit, from: TimeBase)
         let deadline = cache::set_expiry(cx, key, deadline, source);
         cx.event(EventClass::Generic, "expire", key.bytes);
         cx.replicate_expiry(key, deadline);
+    } else {
+        cache::expire_discarded(cx, key, deadline);
     }
     cx.reply.int(i64::from(changed));
     REPLIED

@@ -157,7 +157,8 @@ fn set(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     if !has_condition && until.is_some_and(|until| has_passed(until, cx.due_ms())) {
         writes::admit(cx, Intent::Operation(key, KeyOperation::Delete))?;
     }
-    let mode = if has_condition { SetMode::Conditional } else { SetMode::Plain };
+    let unconditional = if options.get { SetMode::Exchange } else { SetMode::Plain };
+    let mode = if has_condition { SetMode::Conditional } else { unconditional };
     set_with_rule(cx, key, value, (until, old.and_then(|old| old.expiry)), options.expiry, mode);
     if !options.get {
         cx.reply.ok();
@@ -191,6 +192,8 @@ pub enum SetMode {
     Plain,
     /// With a condition, as for taking a lock. The expiry is used exactly as given.
     Conditional,
+    /// The client gets the old value, and may build a lock on that. So no purge outdates the new one.
+    Exchange,
     /// By a cache command. The write time of a value with a TTL is stored even if no rule applies to the key.
     Cached,
     /// Like [`SetMode::Cached`], with a value that was loaded under the key's current lease.
@@ -224,7 +227,8 @@ pub(super) fn set_without_expiry_event(
     let spec = if mode == SetMode::Conditional { ExpirySpec::Conditional } else { expiry.spec() };
     let written = WrittenValue { bytes: value, is_verified: mode == SetMode::Verified };
     // `KEEPTTL` changes a value that is there.
-    let is_conditional = mode == SetMode::Conditional || matches!(expiry, ExpiryOption::Keep);
+    let is_conditional =
+        matches!(mode, SetMode::Conditional | SetMode::Exchange) || matches!(expiry, ExpiryOption::Keep);
     if cache::discard_outdated(cx, key, written, requested, is_conditional) {
         return None;
     }

@@ -19,7 +19,7 @@ pub const APPEND: Command = Command {
 fn append(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let (key, tail) = (args.key()?, args.word()?);
     writes::admit(cx, Intent::Patch)?;
-    let len = append_to(cx, key, tail)?;
+    let len = if cache::continues_discarded(cx, key) { tail.len() } else { append_to(cx, key, tail)? };
     cx.reply.count(len);
     REPLIED
 }

@@ -162,7 +162,7 @@ pub const ZREMRANGEBYRANK: Command = Command {
 
 pub const ZREMRANGEBYSCORE: Command = Command {
     name: "ZREMRANGEBYSCORE",
-    run: |cx, args| remove(cx, args, RangeKind::Score, "zremrangebyscore"),
+    run: zremrangebyscore,
     summary: "Removes the members in a range of scores.",
     since: "1.2.0",
     args: &[key("key", KeyAccess::Update), double("min"), double("max")],
@@ -177,6 +177,12 @@ pub const ZREMRANGEBYLEX: Command = Command {
     args: &[key("key", KeyAccess::Update), text("min"), text("max")],
     ..ZREMRANGEBYRANK
 };
+
+/// Rate limiters trim their sliding windows with it, so a rule leaves the key's next TTL alone.
+fn zremrangebyscore(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    cx.session.leases.last_exempt = args.clone().key()?.place.hash;
+    remove(cx, args, RangeKind::Score, "zremrangebyscore")
+}
 
 fn remove(cx: &mut Ctx<'_>, args: &mut Args<'_>, by: RangeKind, event: &'static str) -> Outcome {
     let (key, min, max) = (args.key()?, args.word()?, args.word()?);

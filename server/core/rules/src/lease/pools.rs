@@ -7,7 +7,7 @@
 //! not, the host's pool is known to hold that many waits.
 
 /// Fewer waiting connections of a host are no sign of a full pool.
-const WAITING_MIN: u32 = 4;
+const WAITING_MIN: u32 = 2;
 
 /// For how long a host is known to hold a number of waits.
 const HOST_MEMORY_MS: u64 = 600_000;
@@ -17,8 +17,11 @@ const QUIET_MS: u64 = 40;
 const PROBES_MAX: u8 = 5;
 const PROBE_MEMORY_MS: u64 = 10_000;
 
+/// The same for a host that has held as many waits before. A busy client may have been too slow for that probe.
+const LATE_QUIET_MS: u64 = 900;
+
 /// A read that follows a nil this quickly comes from a caller that was queueing.
-const QUEUED_MS_MAX: u64 = 5;
+const QUEUED_MS_MAX: u64 = 10;
 
 /// The waits of a host's connections. Times are milliseconds of a monotonic clock.
 #[derive(Clone, Copy, Debug, Default)]
@@ -40,8 +43,8 @@ impl HostWaits {
         self.waiting = self.waiting.saturating_sub(1);
     }
 
-    fn may_be_full(&self, now_ms: u64) -> bool {
-        self.waiting >= WAITING_MIN && (self.waiting > self.harmless || now_ms > self.probed_ms + HOST_MEMORY_MS)
+    fn has_held_as_many(&self, now_ms: u64) -> bool {
+        self.waiting <= self.harmless && now_ms <= self.probed_ms + HOST_MEMORY_MS
     }
 }
 
@@ -73,16 +76,17 @@ impl PoolProbe {
         if self.released_ms.is_some_and(|released_ms| now_ms > released_ms + PROBE_MEMORY_MS) {
             *self = PoolProbe::default();
         }
-        let quiet_ms = QUIET_MS << self.probes;
-        if !host.may_be_full(now_ms) {
-            return quiet_ms;
+        if host.waiting < WAITING_MIN {
+            return QUIET_MS;
         }
+        let quiet_ms = if host.has_held_as_many(now_ms) { LATE_QUIET_MS } else { QUIET_MS << self.probes };
         let left_ms = (host.latest_ms.max(self.released_ms.unwrap_or(0)) + quiet_ms).saturating_sub(now_ms);
         if left_ms == 0 {
             *self = PoolProbe { released_ms: Some(now_ms), probes: PROBES_MAX.min(self.probes + 1) };
             host.harmless = host.waiting;
             host.probed_ms = now_ms;
         }
-        left_ms
+        // More waits may begin meanwhile.
+        left_ms.min(QUIET_MS << self.probes)
     }
 }

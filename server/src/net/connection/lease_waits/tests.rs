@@ -1,5 +1,6 @@
 //! Callers that share one connection, under a rule with leases.
 
+mod applications;
 mod model;
 
 use crate::net::connection::{Connection, NextAction, WorkerScratch};
@@ -370,7 +371,9 @@ fn the_first_interval_follows_the_last_load_of_the_key() {
 #[test]
 fn a_row_that_appears_after_a_miss_on_the_same_connection_is_cached_from_its_third_load_on() {
     let mut shared = SharedConnection::new("lease on");
-    shared.check(&["GET hot:1", "DEL hot:1"], "$-1 :0");
+    shared.check(&["GET hot:1"], "$-1");
+    shared.pass(1000);
+    shared.check(&["DEL hot:1"], ":0");
     for exists in [0, 0, 1] {
         shared.check(&["GET hot:1"], "$-1");
         shared.check(&["SET hot:1 v EX 60", "EXISTS hot:1"], &format!("+OK :{exists}"));

@@ -11,16 +11,22 @@
 //! | both or neither, or a pool lends it | is discarded while a write is *owed*, or no load from after the purge is open |
 //!
 //! Each outdated load owes one write. A write of the last kind may as well have been B's. So B's load is no longer trusted, and
-//! owes a write too. That debt grows only once, because a load that finds no row never writes, and its key would stay empty.
+//! owes a write too. That debt grows only once, because a load that finds no row never writes, and its key would stay empty. While
+//! the outdated loads are young, and for a limited number of writes, every untrusted load is waited for.
 
 use super::LOAD_MS_MAX;
 
 /// The most loads that are listed for a key without a rule, and for one with a rule. Older ones are only counted.
 const UNRULED_LOADS_MAX: usize = 8;
 const RULED_LOADS_MAX: usize = 64;
+const ENDED_LOADS_MAX: usize = 8;
 
 /// The most writes that a group of loads owes. Many open loads are more likely those of a row that does not exist.
 const OWED_WRITES_MAX: u32 = 4;
+
+/// Outdated loads are young for this part of the time that a load may take, and for this many discarded writes.
+const YOUNG_DIVISOR: u64 = 10;
+const YOUNG_DISCARDS_MAX: u32 = 16;
 
 /// The rule that follows the loads of a key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -119,6 +125,7 @@ struct Doubt {
     since_ms: u64,
     owed_writes: u32,
     has_grown: bool,
+    discards: u32,
 }
 
 /// An integer that was discarded, with its expiry as Unix time in milliseconds.
@@ -130,6 +137,9 @@ pub struct OpenMiss {
     rule: MissRule,
     /// Oldest first.
     loads: Vec<OpenLoad>,
+    /// Loads that count as ended, and whose connections may still write: another connection's write was taken for theirs, or
+    /// theirs was discarded. Oldest first.
+    ended: Vec<OpenLoad>,
     doubt: Option<Doubt>,
     pub(crate) round: MissRound,
     /// What the last write was, until someone takes it.
@@ -155,6 +165,7 @@ impl OpenMiss {
             self.round = MissRound { first_miss_ms: now_ms, ..MissRound::default() };
         }
         self.round.misses += 1;
+        self.ended.retain(|ended| ended.client != load.client);
         if !load.is_look {
             self.loads.retain(|look| !(look.is_look && look.is_trusted && look.client == load.client));
             self.round.has_reread |=
@@ -184,7 +195,12 @@ impl OpenMiss {
         };
         answer.is_for_others = own.is_none() && self.loads.iter().any(|load| load.client != 0);
         let unknown = || self.newest(|load| load.client == 0 && load.is_trusted);
-        if let Some(at) = own.or_else(unknown).or_else(|| self.newest(|_| true)) {
+        let at = own.or_else(unknown).or_else(|| self.newest(|_| true));
+        self.ended.retain(|ended| ended.client != client);
+        if let Some(at) = at {
+            if own.is_none() {
+                self.keep_ended(self.loads[at]);
+            }
             self.close(at);
         }
         if self.round.writes == 0 {
@@ -206,10 +222,13 @@ impl OpenMiss {
     pub fn outdate(&mut self, now_ms: u64) {
         self.forget_ended(now_ms);
         self.discarded_integer = None;
+        for ended in &mut self.ended {
+            ended.is_trusted = false;
+        }
         let Some(since_ms) = self.loads.iter().map(|load| load.since_ms).max() else { return };
         let owed_before = self.doubt.as_ref().map_or(0, |doubt| doubt.owed_writes);
         let owed_writes = (owed_before + self.distrust_all()).min(2 * OWED_WRITES_MAX);
-        self.doubt = Some(Doubt { since_ms, owed_writes, has_grown: false });
+        self.doubt = Some(Doubt { since_ms, owed_writes, has_grown: false, discards: 0 });
     }
 
     /// Whether a value that is written now may have been loaded before a purge. `client` is `None` if the connection does
@@ -220,7 +239,7 @@ impl OpenMiss {
         };
         match self.trust_in(client, now_ms) {
             Some(is_trusted) => !is_trusted,
-            None => doubt.owed_writes > 0 || !self.open_loads(now_ms).any(|load| load.is_trusted),
+            None => self.is_write_owed(doubt, now_ms) || !self.open_loads(now_ms).any(|load| load.is_trusted),
         }
     }
 
@@ -230,10 +249,14 @@ impl OpenMiss {
         let is_certain = self.trust_in(client, now_ms).is_some();
         let own = self.loads.iter().position(|load| !load.is_trusted && Some(load.client) == client);
         if let Some(at) = own.or_else(|| self.loads.iter().position(|load| !load.is_trusted)) {
+            if is_certain {
+                self.keep_ended(self.loads[at]);
+            }
             self.close(at);
         }
         let distrusted = if is_certain { 0 } else { self.distrust_all() };
         if let Some(doubt) = &mut self.doubt {
+            doubt.discards = doubt.discards.saturating_add(1);
             doubt.owed_writes = doubt.owed_writes.saturating_sub(1);
             if distrusted > 0 && !std::mem::replace(&mut doubt.has_grown, true) {
                 doubt.owed_writes += distrusted;
@@ -241,10 +264,49 @@ impl OpenMiss {
         }
     }
 
+    /// Whether a connection has an outdated load that counts as ended, and none that is open.
+    pub fn has_ended_outdated(&self, client: u64, now_ms: u64) -> bool {
+        let is_outdated =
+            |load: &OpenLoad| load.client == client && !load.is_trusted && self.is_recent(load.since_ms, now_ms);
+        self.ended.iter().any(is_outdated) && !self.has_load_of(client, now_ms)
+    }
+
+    /// Like [`OpenMiss::has_ended_outdated`], for a write. A pool lends the connection to others, so that counts once.
+    pub fn take_ended_outdated(&mut self, client: u64, now_ms: u64) -> bool {
+        let is_outdated = self.has_ended_outdated(client, now_ms);
+        if is_outdated {
+            self.ended.retain(|ended| ended.client != client);
+        }
+        is_outdated
+    }
+
+    /// Whether a purge would still outdate something after a write from this connection.
+    pub fn outlasts_write_of(&self, client: u64, now_ms: u64) -> bool {
+        let own = u64::from(self.has_load_of(client, now_ms));
+        self.load_count(now_ms) > own
+            || self.ended.iter().any(|ended| ended.client != client)
+            || self.is_in_doubt(now_ms)
+    }
+
+    fn is_write_owed(&self, doubt: &Doubt, now_ms: u64) -> bool {
+        let is_young = now_ms.abs_diff(doubt.since_ms) < self.rule.load_ms_max / YOUNG_DIVISOR
+            && doubt.discards < YOUNG_DISCARDS_MAX;
+        doubt.owed_writes > 0 || is_young && self.open_loads(now_ms).any(|load| !load.is_trusted)
+    }
+
+    fn keep_ended(&mut self, load: OpenLoad) {
+        if self.has_rule() && load.client != 0 {
+            if self.ended.len() == ENDED_LOADS_MAX {
+                self.ended.remove(0);
+            }
+            self.ended.push(load);
+        }
+    }
+
     /// Whether readers have a reason to wait: a trusted load is open, or the next one would not be trusted yet.
     pub fn is_worth_waiting(&self, now_ms: u64) -> bool {
         self.open_loads(now_ms).any(|load| load.is_trusted && !load.is_look)
-            || self.doubt.as_ref().is_some_and(|doubt| doubt.has_grown && doubt.owed_writes > 0)
+            || self.doubt.as_ref().is_some_and(|doubt| doubt.has_grown && self.is_write_owed(doubt, now_ms))
     }
 
     /// Whether a connection has only outdated loads, while another has begun a load since the purge.
@@ -259,7 +321,7 @@ impl OpenMiss {
         self.open_loads(now_ms).next().is_some()
     }
 
-    pub fn load_count(&self, now_ms: u64) -> u64 {
+    fn load_count(&self, now_ms: u64) -> u64 {
         self.open_loads(now_ms).map(|load| u64::from(load.count)).sum()
     }
 
@@ -295,7 +357,8 @@ impl OpenMiss {
     pub(super) fn is_over(&self, now_ms: u64) -> bool {
         let is_filling = self.fill.is_some_and(|fill| self.is_recent(fill.began_ms, now_ms));
         let is_loading = self.has_loads(now_ms) && (self.has_rule() || self.round.expects_writes(now_ms));
-        !is_loading && !is_filling && !self.is_in_doubt(now_ms)
+        let may_write = self.ended.iter().any(|load| self.is_recent(load.since_ms, now_ms));
+        !is_loading && !is_filling && !may_write && !self.is_in_doubt(now_ms)
     }
 
     /// Keys with a lower worth are dropped first.
@@ -345,6 +408,7 @@ impl OpenMiss {
     fn forget_ended(&mut self, now_ms: u64) {
         let load_ms_max = self.rule.load_ms_max;
         self.loads.retain(|load| now_ms.abs_diff(load.since_ms) < load_ms_max);
+        self.ended.retain(|load| now_ms.abs_diff(load.since_ms) < load_ms_max);
         if !self.is_in_doubt(now_ms) {
             self.doubt = None;
         }

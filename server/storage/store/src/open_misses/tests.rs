@@ -15,7 +15,7 @@ fn write(miss: &mut OpenMiss, client: Option<u64>, now_ms: u64) -> bool {
     !is_outdated
 }
 
-/// Plays misses (m), purges (p), writes (w) and pauses beyond the time of a load (_) on connections that prove nothing.
+/// Plays misses (m), purges (p), writes (w), short pauses (.) and pauses beyond the time of a load (_) on connections that prove nothing.
 /// Discarded writes become `?`.
 fn play(events: &str) -> String {
     let mut miss = OpenMiss::default();
@@ -27,6 +27,7 @@ fn play(events: &str) -> String {
             'p' => miss.outdate(now_ms),
             'w' if !write(&mut miss, None, now_ms) => event = '?',
             '_' => now_ms += 1000,
+            '.' => now_ms += 100,
             _ => {}
         }
         seen.push(event);
@@ -44,9 +45,16 @@ fn writes_are_discarded_only_after_a_purge_during_a_load() {
 
 #[test]
 fn a_load_that_never_writes_costs_few_values() {
-    assert_eq!(play("mpmwmwmwmw"), "mpm?m?mwmw");
-    let popular = play(&format!("{}p{}", "m".repeat(300), "mw".repeat(20)));
-    assert_eq!(popular.matches('?').count(), 5);
+    assert_eq!(play("m.pmwmwmwmw"), "m.pm?m?mwmw");
+    for (pause, discards) in [(".", 5), ("", 16)] {
+        let popular = play(&format!("{}{pause}p{}", "m".repeat(300), "mw".repeat(20)));
+        assert_eq!(popular.matches('?').count(), discards);
+    }
+}
+
+#[test]
+fn quick_loads_do_not_make_way_for_a_slow_one() {
+    assert_eq!(play("mpmwmwmwwmw"), "mpm?m?m??mw");
 }
 
 #[test]

@@ -241,6 +241,9 @@ fn jitter_leaves_the_locks_and_counters_of_libraries_alone() {
         &["EVAL \"redis.call('exists',KEYS[1])redis.call('setex',KEYS[1],30,'me')\" 1 hot:1"],
         &["MULTI", "HINCRBY hot:1 calls 1", "EXPIRE hot:1 30", "EXEC"],
         &["ZINCRBY hot:1 1 me", "EXPIRE hot:1 30"],
+        &["ZREMRANGEBYSCORE hot:1 0 1", "ZADD hot:1 2 me", "EXPIRE hot:1 30"],
+        &["HSETNX hot:1 me 1", "EXPIRE hot:1 30"],
+        &["WATCH hot:1", "MULTI", "SET hot:1 me EX 30", "EXEC"],
     ] {
         let mut test = RuleTest::new("ttl-jitter 50%");
         test.client.call_all(lines);

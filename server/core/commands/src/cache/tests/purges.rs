@@ -150,10 +150,10 @@ fn a_page_of_django_does_not_stay_on_whichever_connection_it_comes() {
     test.client.call_all(&[&write(1), "DBSIZE", "GET hot:header", "FLUSHDB", "SET hot:header old"]);
     test.client.connect().check(&write(1), "+OK");
     test.client.check("DBSIZE", ":0");
-    test.client.call_all(&["GET hot:header", "SET hot:header new", &write(1)]);
-    test.pass(10_000);
-    test.client.call_all(&[&write(2)]);
-    test.client.check("DBSIZE", ":3");
+    test.pass(1000);
+    test.client.call_all(&["FLUSHDB", "GET hot:other", "SET hot:other new"]);
+    test.client.connect().check(&write(2), "+OK");
+    test.client.check("DBSIZE", ":2");
 }
 
 #[test]
@@ -201,6 +201,10 @@ fn a_purge_during_a_load_takes_no_lock_or_counter() {
         (&["INCREX hot:1 EX 60"], 60_000),
         (&["SET hot:1 0 EX 60", "INCR hot:1"], 60_000),
         (&["SET hot:1 0 EX 60", "INCREX hot:1"], 60_000),
+        (&["SET hot:1 5", "EXPIRE hot:1 60", "INCR hot:1"], 60_000),
+        (&["GETSET hot:1 me"], -1),
+        (&["SET hot:1 me GET"], -1),
+        (&["SETNX hot:1 me", "SET hot:1 me"], -1),
         (&["SET hot:1 0 EX 60", "INCRBYFLOAT hot:1 0.5"], 60_000),
         (&["CACHE.RULE SET hot: shorten-doubtful off ttl-jitter 0", "SET hot:1 v EX 60"], 60_000),
     ] {
@@ -247,4 +251,54 @@ fn a_replica_gets_no_discarded_value() {
         replica.call(&command.iter().map(Vec::as_slice).collect::<Vec<_>>());
     }
     replica.connect().check("MGET hot:1 other", "*2 $-1 $1 v");
+}
+
+#[test]
+fn another_write_before_the_purge_does_not_end_the_load() {
+    let mut test = RuleTest::new(RULE);
+    let mut editor = test.client.connect();
+    test.client.check("GET hot:1", "$-1");
+    editor.call_all(&["SET hot:1 new", "DEL hot:1"]);
+    test.client.call_all(&["SET hot:1 old"]);
+    editor.check("EXISTS hot:1", ":0");
+    // A pool's write has ended the load, so the next one stays.
+    test.client.check("GET hot:2", "$-1");
+    editor.call_all(&["SET hot:2 old", "DEL hot:2"]);
+    test.client.check("GET hot:2", "$-1");
+    editor.call_all(&["SET hot:2 new"]);
+    editor.check("EXISTS hot:2", ":1");
+}
+
+#[test]
+fn an_outdated_loader_leaves_no_second_value_and_no_part_of_one() {
+    for second in ["SET hot:1 old EX 99", "APPEND hot:1 tail"] {
+        let mut test = RuleTest::new(RULE);
+        let mut later = test.client.connect();
+        test.client.check("GET hot:1", "$-1");
+        later.call_all(&["DEL hot:1", "GET hot:1"]);
+        test.client.call_all(&["SET hot:1 old", second]);
+        later.check("EXISTS hot:1", ":0");
+    }
+}
+
+#[test]
+fn an_outdated_loader_keeps_its_locks_and_counters() {
+    for lines in [
+        &["SETNX hot:2 me", "SETEX hot:2 9 me"][..],
+        &["SET hot:2 me NX EX 1", "SETEX hot:2 9 me"],
+        &["SET hot:2 1", "EXPIRE hot:2 9"],
+    ] {
+        let mut test = RuleTest::new(RULE);
+        test.client.call_all(&[&["GET hot:1", "DEL hot:1", "SET hot:1 old"], lines].concat());
+        assert_eq!(ttl_ms(&mut test.client, "hot:2"), 9000, "{lines:?}");
+    }
+}
+
+#[test]
+fn a_script_sees_that_a_lock_has_expired() {
+    let mut test = RuleTest::new(RULE);
+    test.client.call_all(&["GET hot:1", "SET hot:1 me NX PX 100"]);
+    test.pass(200);
+    test.client.connect().check("GET hot:1", "$-1");
+    test.client.check(r#"EVAL "return redis.call('GET', KEYS[1])" 1 hot:1"#, "$-1");
 }
