@@ -136,7 +136,8 @@ fn count_if_outdated(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, value: &[u8]) 
     let id = cx.session.client.id;
     // The clients of another node share its connection.
     let is_direct = !cx.session.is_forwarder();
-    if cx.store.open_miss(key).is_some_and(|miss| miss.take_ended_outdated(id, now_ms)) {
+    let is_lent = !is_direct || rule.counts.pooled_fills.is_recent(steady_ms);
+    if cx.store.open_miss(key).is_some_and(|miss| miss.take_ended_outdated(id, is_lent, now_ms)) {
         return true;
     }
     let Some(miss) = cx.store.open_miss(key).filter(|miss| miss.has_loads(now_ms) || miss.is_in_doubt(now_ms)) else {

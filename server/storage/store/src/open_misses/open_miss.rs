@@ -271,9 +271,11 @@ impl OpenMiss {
         self.ended.iter().any(is_outdated) && !self.has_load_of(client, now_ms)
     }
 
-    /// Like [`OpenMiss::has_ended_outdated`], for a write. A pool lends the connection to others, so that counts once.
-    pub fn take_ended_outdated(&mut self, client: u64, now_ms: u64) -> bool {
-        let is_outdated = self.has_ended_outdated(client, now_ms);
+    /// Like [`OpenMiss::has_ended_outdated`], for a write, which counts once. A connection that `is_lent` to other callers more
+    /// likely brings the value of a newer load, if one is open.
+    pub fn take_ended_outdated(&mut self, client: u64, is_lent: bool, now_ms: u64) -> bool {
+        let may_be_newer = is_lent && self.open_loads(now_ms).any(|load| load.is_trusted);
+        let is_outdated = self.has_ended_outdated(client, now_ms) && !may_be_newer;
         if is_outdated {
             self.ended.retain(|ended| ended.client != client);
         }

@@ -267,6 +267,9 @@ fn another_write_before_the_purge_does_not_end_the_load() {
     test.client.check("GET hot:2", "$-1");
     editor.call_all(&["SET hot:2 new"]);
     editor.check("EXISTS hot:2", ":1");
+    editor.call_all(&["DEL hot:2", "GET hot:2"]);
+    test.client.call_all(&["SET hot:2 newer"]);
+    editor.check("EXISTS hot:2", ":1");
 }
 
 #[test]
