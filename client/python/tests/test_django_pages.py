@@ -223,9 +223,9 @@ def test_a_purge_outdates_a_render(node, site, middleware, has_header):
             old = begin(wsgi, url, "old")
             purge()
             new = has_later_reader and begin(wsgi, url, "new")
-            keys = sorted(node.client.keys())
+            keys = sorted(node.client.scan_iter(count=1000))  # KEYS would be another purge.
             assert old.finish() == "old"
-            assert sorted(node.client.keys()) == keys
+            assert sorted(node.client.scan_iter(count=1000)) == keys
             assert [new.finish(), wsgi(url)] == ["new"] * 2 if new else wsgi(url) == "fresh"
 
 
