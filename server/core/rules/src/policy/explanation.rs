@@ -8,6 +8,17 @@ impl RulePolicy {
     /// `has_guard` tells whether the guard exists.
     pub fn explain(&self, has_guard: bool) -> Vec<String> {
         let mut sentences = Vec::new();
+        self.explain_loading(&mut sentences);
+        self.explain_values(&mut sentences, has_guard);
+        self.explain_load_limits(&mut sentences);
+        self.explain_storage(&mut sentences);
+        self.explain_sites(&mut sentences);
+        self.explain_bounds(&mut sentences);
+        sentences
+    }
+
+    /// Adds who loads the key, and what others get meanwhile.
+    fn explain_loading(&self, sentences: &mut Vec<String>) {
         if self.lease {
             let others = match lease_wait(self) {
                 Duration::ZERO => "others get nil, too, but are not expected to set it".to_owned(),
@@ -54,6 +65,10 @@ impl RulePolicy {
             sentences
                 .push(format!("Before it expires, one GET may get nil in order to reload it in time (beta {beta})."));
         }
+    }
+
+    /// Adds what happens to TTLs, and to keys that do not exist.
+    fn explain_values(&self, sentences: &mut Vec<String>, has_guard: bool) {
         if self.ttl_jitter > 0 {
             sentences.push(format!("TTLs are shortened at random by up to {} %.", self.ttl_jitter));
         }
@@ -76,6 +91,10 @@ impl RulePolicy {
                  Keys that are set become known."
             ));
         }
+    }
+
+    /// Adds what holds back the loads of all keys of the rule.
+    fn explain_load_limits(&self, sentences: &mut Vec<String>) {
         if let Some(most) = self.origin_concurrency {
             sentences.push(format!(
                 "At most {most} keys of the rule load at the same time on this node; others have to wait."
@@ -88,6 +107,10 @@ impl RulePolicy {
                  every {rest}."
             ));
         }
+    }
+
+    /// Adds where and how the value is kept.
+    fn explain_storage(&self, sentences: &mut Vec<String>) {
         if !self.warm {
             sentences.push("A starting node does not preload it from its list of the hottest keys.".to_owned());
         }
@@ -103,9 +126,6 @@ impl RulePolicy {
                 duration_text::format(self.hot_copies)
             ));
         }
-        self.explain_sites(&mut sentences);
-        self.explain_bounds(&mut sentences);
-        sentences
     }
 
     /// Adds what the other sites learn of the key.

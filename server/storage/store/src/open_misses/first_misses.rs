@@ -57,7 +57,9 @@ impl FirstMisses {
     #[inline]
     pub(super) fn prefetch(&self, db: usize, place: KeyPlace) {
         let (set, _) = position(db, place);
-        [0, WAYS - 1].into_iter().for_each(|way| prefetch_for_write(address_of(&self.0[set][way])));
+        for way in [0, WAYS - 1] {
+            prefetch_for_write(address_of(&self.0[set][way]));
+        }
     }
 
     /// Like [`FirstMisses::load_ms`]. Removes the miss.
@@ -126,7 +128,9 @@ mod tests {
     #[test]
     fn the_oldest_misses_are_forgotten_first() {
         let mut misses = FirstMisses::default();
-        (0..10_000).for_each(|number| _ = misses.record(0, place(number), NOW + number));
+        for number in 0..10_000 {
+            misses.record(0, place(number), NOW + number);
+        }
         let kept = |misses: &mut FirstMisses, range: std::ops::Range<u64>| {
             range.filter(|&number| misses.take(0, place(number), NOW + 10_000).is_some()).count()
         };
@@ -138,7 +142,9 @@ mod tests {
     fn a_delayed_worker_neither_repeats_nor_displaces_the_newest_miss() {
         let in_one_set = |number| KeyPlace { slot: 0, hash: number };
         let mut misses = FirstMisses::default();
-        (1..WAYS as u64).for_each(|number| _ = misses.record(0, in_one_set(number), NOW - 1000));
+        for number in 1..WAYS as u64 {
+            misses.record(0, in_one_set(number), NOW - 1000);
+        }
         misses.record(0, in_one_set(100), NOW);
         misses.record(0, in_one_set(101), NOW - 1);
         assert_eq!(misses.record(0, in_one_set(100), NOW - 2), Some(0));
