@@ -61,7 +61,7 @@ class Framework:
 # shop.py uses these rules too.
 FRAMEWORKS = {
     "django": Framework("py", 1, ":1:", f"{STALE} lease-wait-max 4s"),
-    "flask": Framework("py", 1, "flask_cache_", STALE),
+    "flask": Framework("py", 1, "flask_cache_", f"{STALE} lease-mget on"),
     # A thread that waits holds the only connection of its process, which the loader needs for its SET.
     "rails": Framework("rb", 4, "", SOFT, can_wait=False),
     "rails-pool": Framework("rb", 4, "", SOFT),

@@ -43,6 +43,10 @@ pub struct Framework {
     pub scope: RuleScope,
     /// The beginnings of keys that hold no cached data.
     pub uncached: &'static [(&'static str, KeyUse)],
+    /// The beginnings of keys that it often misses and never writes. Under a lease, their readers would wait in vain.
+    pub unwritten: &'static [&'static str],
+    /// The keys with those beginnings that it does load.
+    pub loaded: &'static [&'static str],
     /// Names and values of the fields that its rule needs beside `lease on`.
     pub fields: &'static [&'static str],
     /// The fields that make it serve stale values.
@@ -60,6 +64,8 @@ const FRAMEWORK: Framework = Framework {
     signs: &[],
     scope: RuleScope::EachName,
     uncached: &[],
+    unwritten: &[],
+    loaded: &[],
     fields: &[],
     stale_fields: "",
     marker: None,
@@ -106,12 +112,22 @@ pub const FRAMEWORKS: &[Framework] = &[
         ],
         scope: RuleScope::Together(""),
         uncached: &[("transient:doing_cron", KeyUse::Lock), ("wc_session_id:", KeyUse::Session)],
+        unwritten: &["options:", "site-options:"],
+        loaded: &["options:alloptions"],
         fields: &["lease-mget", "on"],
         fills_with_nx: true,
         limit: Some(
             "Some queries of each page never ask the cache. After a flush, each request also looks up missing options. \
              No rule spares those.",
         ),
+        ..FRAMEWORK
+    },
+    Framework {
+        name: "Flask-Caching",
+        signs: &[KeySign::Through("flask_cache_")],
+        scope: RuleScope::Together(""),
+        fields: &["lease-mget", "on"],
+        stale_fields: "stale-while-revalidate 5m",
         ..FRAMEWORK
     },
     Framework {

@@ -7,8 +7,12 @@ use crate::proposal::{Proposal, quoted};
 use larder_rules::frameworks;
 use larder_rules::key_uses::KeyUse;
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 const FINDINGS_MAX: usize = 20;
+
+/// Fewer versions of a prefix may be in use side by side.
+const VERSIONS_MIN: usize = 3;
 
 pub struct Advice {
     /// Lost data comes first, then what saves most. An exception precedes the rule that needs it.
@@ -33,6 +37,7 @@ pub fn of(evidence: &Evidence) -> Advice {
         findings.extend(found);
         notes.extend(skipped.map(|text| Note { kind: "skipped", prefix: group.prefix.clone(), text }));
     }
+    notes.extend(versioned_stampedes(&groups, &findings));
     notes.truncate(FINDINGS_MAX);
     for (prefix, rule) in &evidence.rules {
         let fills_with_nx =
@@ -82,6 +87,27 @@ fn judge(group: &Group<'_>) -> (Vec<Finding>, Option<String>) {
     }
 }
 
+/// Notes the keys that have a stampede in each version of their prefix. No rule can cover the next version.
+fn versioned_stampedes(groups: &[Group<'_>], findings: &[Finding]) -> Vec<Note> {
+    let mut versions: BTreeMap<Vec<u8>, Vec<&Group<'_>>> = BTreeMap::new();
+    for group in groups {
+        if group.counts.stampedes > 0 && findings.iter().all(|finding| finding.prefix != group.prefix) {
+            let name = group.prefix.iter().copied().filter(|byte| !byte.is_ascii_digit()).collect();
+            versions.entry(name).or_default().push(group);
+        }
+    }
+    let mut notes = Vec::new();
+    for groups in versions.values().filter(|groups| groups.len() >= VERSIONS_MIN) {
+        let text = format!(
+            "stampedes under {} versions of this prefix, and no rule can cover the next. Put the version after the key's name, \
+             or use an adapter.",
+            groups.len()
+        );
+        notes.push(Note { kind: "skipped", prefix: groups[0].prefix.clone(), text });
+    }
+    notes
+}
+
 /// Drops the proposal of a new rule if another would give its keys the same fields.
 fn drop_covered_proposals(findings: &mut [Finding], evidence: &Evidence) {
     let proposals: Vec<Proposal> = findings.iter().filter_map(|finding| finding.proposal.clone()).collect();
@@ -98,7 +124,7 @@ fn drop_covered_proposals(findings: &mut [Finding], evidence: &Evidence) {
     }
 }
 
-/// Adds a rule without fields for all sessions, locks and counters that a proposal would cover. The longest prefix wins.
+/// Adds a rule without fields for all keys that a rule or a proposal covers and harms, such as sessions. The longest prefix wins.
 fn with_exceptions(findings: Vec<Finding>, groups: &[Group<'_>], evidence: &Evidence) -> Vec<Finding> {
     let mut uncached = groups::known_uncached(evidence);
     uncached.extend(groups.iter().filter_map(|group| Some((group.prefix.clone(), group.uncached.clone()?))));
@@ -112,29 +138,33 @@ fn with_exceptions(findings: Vec<Finding>, groups: &[Group<'_>], evidence: &Evid
     let mut excepted: Vec<&[u8]> = Vec::new();
     let mut all = Vec::new();
     for finding in findings {
-        let covering = finding.proposal.as_ref().filter(|it| !it.fields.is_empty() && finding.kind != EVICTED_QUEUE);
+        let proposal = finding.proposal.as_ref().filter(|it| !it.fields.is_empty() && finding.kind != EVICTED_QUEUE);
+        let is_warning = [KeyUse::Lock, KeyUse::Counter, KeyUse::Session].iter().any(|it| finding.text == it.warning());
+        let covering = if is_warning { Some(&finding.prefix) } else { proposal.map(|it| &it.prefix) };
         for (prefix, what) in &uncached {
-            let Some(covering) = covering.map(|it| &it.prefix).filter(|it| prefix.starts_with(it) && prefix != *it)
-            else {
-                continue;
-            };
+            let Some(covering) = covering.filter(|it| prefix.starts_with(it) && prefix != *it) else { continue };
             let rule = evidence.rule_over(prefix);
             let is_spared = |own: &[u8]| own.len() > covering.len() && prefix.starts_with(own);
             if rule.is_some_and(|(own, _)| is_spared(own)) || excepted.iter().any(|own| is_spared(own)) {
                 continue;
             }
             excepted.push(prefix);
-            let exception = |rule| Proposal::set(prefix, rule, &["lease", "off"]);
-            all.push(Finding {
-                kind: "exception",
-                prefix: prefix.clone(),
-                text: format!("these are {what}. This keeps them out of the rule for {}.", quoted(covering)),
-                saved_ms: 0,
-                loads: None,
-                proposal: exception(rule).or_else(|| exception(None)),
-            });
+            let lease_off = |rule| Proposal::set(prefix, rule, &["lease", "off"]);
+            let text = format!("these are {what}. This keeps them out of the rule for {}.", quoted(covering));
+            all.push(exception(prefix, text, lease_off(rule).or_else(|| lease_off(None))));
+            for key in groups::known_loaded(evidence, prefix) {
+                let text = format!("this key is loaded, unlike most others of {}.", quoted(prefix));
+                all.push(exception(&key, text, Proposal::set(&key, None, &["lease", "on"])));
+            }
         }
-        all.push(finding);
+        // Exceptions are the remedy, and the node warns again if they are not enough.
+        if !(is_warning && excepted.iter().any(|own| own.starts_with(&finding.prefix))) {
+            all.push(finding);
+        }
     }
     all
+}
+
+fn exception(prefix: &[u8], text: String, proposal: Option<Proposal>) -> Finding {
+    Finding { kind: "exception", prefix: prefix.to_vec(), text, saved_ms: 0, loads: None, proposal }
 }

@@ -6,6 +6,8 @@ use larder_rules::key_uses::KeyUse;
 use larder_store::LoadCounts;
 use std::collections::BTreeMap;
 
+const UNWRITTEN: &str = "keys that are often missing for good";
+
 /// Keys that one rule would cover.
 pub struct Group<'a> {
     pub prefix: Vec<u8>,
@@ -50,14 +52,27 @@ pub fn frameworks(evidence: &Evidence) -> Vec<&FrameworkRoot> {
     all
 }
 
-/// The prefixes under which the frameworks keep sessions, locks and counters, even if no such key was seen.
+/// The prefixes under which the frameworks keep sessions, locks, counters and unwritten keys, even if no such key was seen.
 pub fn known_uncached(evidence: &Evidence) -> Vec<(Vec<u8>, String)> {
     let mut all = Vec::new();
     for FrameworkRoot { framework, root } in frameworks(evidence) {
         for (start, key_use) in framework.uncached {
             all.push(([root, start.as_bytes()].concat(), use_text(*key_use)));
         }
+        for start in framework.unwritten {
+            all.push(([root, start.as_bytes()].concat(), UNWRITTEN.to_owned()));
+        }
     }
+    all
+}
+
+/// The keys that the frameworks load, although they are among the unwritten ones of this prefix.
+pub fn known_loaded(evidence: &Evidence, prefix: &[u8]) -> Vec<Vec<u8>> {
+    let mut all = Vec::new();
+    for FrameworkRoot { framework, root } in frameworks(evidence) {
+        all.extend(framework.loaded.iter().map(|key| [root, key.as_bytes()].concat()));
+    }
+    all.retain(|key| key.starts_with(prefix));
     all
 }
 
@@ -115,6 +130,8 @@ fn uncached_text(known: &FrameworkRoot, prefix: &[u8]) -> Option<String> {
     let rest = prefix.get(root.len()..).unwrap_or_default();
     if let Some(key_use) = framework.use_of(rest) {
         Some(use_text(key_use))
+    } else if framework.unwritten.iter().any(|start| rest.starts_with(start.as_bytes())) {
+        Some(UNWRITTEN.to_owned())
     } else if framework.scope == RuleScope::NoRule {
         Some(format!("keys of {}", framework.name))
     } else if framework.scope == RuleScope::EachNameButNotRoot && rest.is_empty() {

@@ -17,6 +17,9 @@ const NAME_BYTES_MAX: usize = 64;
 /// Longer than the name of a field, as in `user:1:email`.
 const LONG_NAME_BYTES: usize = 24;
 
+/// The length of 120 bits in Base64.
+const BASE64_BYTES_MIN: usize = 20;
+
 /// Stampedes belong to different waves if they are this far apart, with hits between them.
 const WAVE_GAP_MS: u64 = 250;
 
@@ -32,7 +35,7 @@ const PEAK_SAMPLES_MIN: u64 = 20;
 /// number, unless it is a hash.
 pub fn key_group(key: &[u8]) -> &[u8] {
     let start = version_end(key);
-    let rest = &key[start..];
+    let rest = before_base64(&key[start..]);
     let mut strong = 0;
     let mut any = 0;
     each_prefix(rest, |prefix| {
@@ -40,6 +43,25 @@ pub fn key_group(key: &[u8]) -> &[u8] {
         strong = if matches!(prefix.last(), Some(b':' | b'/')) { any } else { strong };
     });
     &key[..start + [strong, any].into_iter().find(|len| *len > 0).unwrap_or_else(|| name_len(rest))]
+}
+
+/// The part of a key before a hash in Base64, whose slashes are no delimiters. Unlike a path, it keeps changing between capitals, small
+/// letters and digits.
+fn before_base64(key: &[u8]) -> &[u8] {
+    let kind = |byte: u8| (byte.is_ascii_uppercase(), byte.is_ascii_lowercase());
+    let mut start = 0;
+    let head = &key[..key.len().min(EXAMPLE_BYTES)];
+    for word in head.split(|byte| !byte.is_ascii_alphanumeric() && !b"+/".contains(byte)) {
+        if word.len() >= BASE64_BYTES_MIN && word.contains(&b'/') {
+            let changes = word.windows(2).filter(|pair| kind(pair[0]) != kind(pair[1])).count();
+            let capitals = word.iter().filter(|byte| byte.is_ascii_uppercase()).count();
+            if 3 * changes >= word.len() && 5 * capitals >= word.len() {
+                return &key[..start];
+            }
+        }
+        start += word.len() + 1;
+    }
+    key
 }
 
 /// The end of the version that Django puts after the first colon, which is no id. After a name, only 1 is taken for a version.
@@ -433,6 +455,9 @@ mod tests {
                 "site:1:views.decorators.cache.cache_header..",
             ),
             ("QmX7pL2k", ""),
+            ("memo_8Gd+NKAx2PxFC/alQ7r9Zw==", "memo_"),
+            ("memo:q/d+NKAx2PxFCbalQ7r9Zw==", "memo:"),
+            ("api:Products/ByCategory/Shoes/17", "api:Products/ByCategory/Shoes/"),
         ] {
             assert_eq!(key_group(key.as_bytes()), group.as_bytes(), "{key}");
         }

@@ -119,8 +119,9 @@ impl RuleSources {
         match policy {
             Some(policy) => {
                 self.features.add(policy, 1);
-                if let Some(changed) = old.as_ref().filter(|old| old.policy != *policy) {
-                    changed.counts.uses.clear();
+                // The rule that had these keys may have lost the reason for its warnings.
+                if let Some(earlier) = merged.find(prefix) {
+                    earlier.counts.uses.clear();
                 }
                 let counts = old.map(|old| old.counts.clone()).unwrap_or_default();
                 merged.insert(Rule { prefix: prefix.into(), policy: policy.clone(), counts });

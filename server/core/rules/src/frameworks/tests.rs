@@ -61,6 +61,8 @@ fn row(framework: &Framework) -> String {
     };
     let limit = framework.limit.map_or(String::new(), |limit| format!(". {}", limit.trim_end_matches('.')));
     let mut uncached: Vec<String> = framework.uncached.iter().map(|(start, _)| format!("`{start}`")).collect();
+    uncached.extend(framework.unwritten.iter().map(|start| format!("`{start}`")));
+    uncached.extend(framework.loaded.iter().map(|key| format!("not `{key}`")));
     if framework.scope == RuleScope::NoRule {
         uncached = vec!["all".to_owned()];
     }

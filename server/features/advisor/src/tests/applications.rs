@@ -86,12 +86,15 @@ fn wordpress_gets_one_rule_for_the_new_keys_after_its_edits() {
     assert_eq!(
         site.advice(),
         [
+            "exception: CACHE.RULE SET wp:options: lease off",
+            "exception: CACHE.RULE SET wp:options:alloptions lease on",
+            "exception: CACHE.RULE SET wp:site-options: lease off",
             "exception: CACHE.RULE SET wp:wc_session_id: lease off",
             "exception: CACHE.RULE SET wp:transient:doing_cron lease off",
             "stampede: CACHE.RULE SET wp: lease on lease-mget on"
         ]
     );
-    assert_eq!(site.notes(), ["skipped wp:", "cannot see wp:"]);
+    assert_eq!(site.notes(), ["cannot see wp:"]);
     site.apply_advice();
     visit(&mut site, 5);
     assert_eq!(site.advice(), NOTHING);
@@ -163,4 +166,43 @@ fn one_rule_covers_nested_prefixes_and_spares_their_sessions() {
         shop.advice(),
         ["exception: CACHE.RULE SET app:session: lease off", "stampede: CACHE.RULE SET app: lease on", "stampede: "]
     );
+}
+
+#[test]
+fn locks_that_appear_under_a_rule_get_an_exception() {
+    let mut site = Application::new();
+    site.run(0, "CACHE.RULE SET app: lease on");
+    site.load(0..1, "GET app:1", 10, "SET app:1 v");
+    let work = |site: &mut Application| {
+        site.run(0, "SET app:job:1 me NX EX 10");
+        site.run(0, "INCR app:rate:1");
+        site.pass(20_000);
+    };
+    work(&mut site);
+    assert_eq!(
+        site.advice(),
+        ["exception: CACHE.RULE SET app:job: lease off", "exception: CACHE.RULE SET app:rate: lease off"]
+    );
+    site.apply_advice();
+    work(&mut site);
+    assert_eq!(site.advice(), NOTHING);
+}
+
+#[test]
+fn flask_gets_one_rule_for_its_hashes_and_their_versions() {
+    let mut site = Application::new();
+    for key in ["flask_cache_8Gd+NKAx2PxFC/alQ7r9Zw", "flask_cache_view//p/7"] {
+        site.stampedes(&format!("GET {key}"), &format!("SET {key} v PX 1000"));
+    }
+    assert_eq!(site.advice(), ["stampede: CACHE.RULE SET flask_cache_ lease on lease-mget on"]);
+}
+
+#[test]
+fn stampedes_in_each_version_of_a_prefix_are_named() {
+    let mut site = Application::new();
+    for version in 2..6 {
+        site.load(0..8, &format!("GET :{version}:product:7"), 200, &format!("SET :{version}:product:7 v"));
+        site.pass(2000);
+    }
+    assert_eq!((site.advice().len(), site.notes()), (0, vec!["skipped :2:product:".to_owned()]));
 }
