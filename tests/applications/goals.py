@@ -8,8 +8,12 @@ from results import ADVISED, DEFAULTS, REDIS, Totals
 from workload import HERDS
 
 HERD_SHARE_MAX = 0.25
-# The quantile, and the noise that is allowed: a factor, plus milliseconds.
-LATENCIES = {"median": (0.5, 1.5, 3), "p99": (0.99, 2, 50)}
+# The phase, the quantile, and the noise that is allowed: a factor, plus milliseconds.
+LATENCIES = {
+    "calm median": ("calm", 0.5, 1.5, 3),
+    "calm p99": ("calm", 0.99, 2, 50),
+    **{f"median after {phase}": (phase, 0.5, 1.25, 50) for phase in HERDS},
+}
 
 # The only goals that may be missed, by setup and goal.
 TIMESTAMPS = "cachalot invalidates by writing timestamps, so the reads after an edit are hits to the server"
@@ -66,11 +70,11 @@ def _herds(result: Totals, redis: Totals) -> Iterator[tuple[str, str]]:
 
 
 def _latencies(result: Totals, redis: Totals) -> Iterator[tuple[str, str]]:
-    if "calm" not in result.phases:
-        return
-    for name, (quantile, factor, margin_ms) in LATENCIES.items():
-        if result.calm_ms(quantile) > factor * redis.calm_ms(quantile) + margin_ms:
-            yield f"calm {name}", f"{result.calm_ms(quantile):.1f} ms, against {redis.calm_ms(quantile):.1f} ms"
+    for name, (phase, quantile, factor, margin_ms) in LATENCIES.items():
+        if phase in result.phases:
+            own_ms, redis_ms = (each.latency_ms(quantile, phase) for each in (result, redis))
+            if own_ms > factor * redis_ms + margin_ms:
+                yield name, f"{own_ms:.1f} ms, against {redis_ms:.1f} ms"
 
 
 def _advice(result: Totals, _: Totals) -> Iterator[tuple[str, str]]:

@@ -13,6 +13,7 @@ COLUMNS = [
     "Setup",
     "Target",
     *(f"Herds after {phase}" for phase in HERDS),
+    "Herd median, ms",
     "Old pages",
     "Lost sessions",
     "Errors",
@@ -56,12 +57,15 @@ def _row(result: Totals) -> list[str]:
     row = [result.setup, result.target]
     for phase in HERDS:
         row.append(_herd(result, phase) if phase in result.phases else "")
+    herds = [phase for phase in HERDS if phase in result.phases]
+    row.append(f"{result.latency_ms(0.5, *herds):.0f}" if herds else "")
     faults: Counter[str] = Counter()
     for phase in result.phases:
         faults.update(result.faults(phase))
     row += map(str, faults.values())
     if "calm" in result.phases:
-        row += [str(result.queries("calm")), f"{result.calm_ms(0.5):.1f}", f"{result.calm_ms(0.99):.0f}"]
+        median_ms, p99_ms = (result.latency_ms(quantile, "calm") for quantile in (0.5, 0.99))
+        row += [str(result.queries("calm")), f"{median_ms:.1f}", f"{p99_ms:.0f}"]
     else:
         row += [""] * 3
     row.append(str(sum(len(advice.left_to_do(run.advice)) for run in result.runs)) if result.target == ADVISED else "")

@@ -63,8 +63,8 @@ class Totals:
     def excess_slow_queries(self, phase: str) -> int:
         return sum(tally.excess_slow_queries for tally in self.tallies(phase))
 
-    def calm_ms(self, quantile: float) -> float:
-        seconds = sorted(value for tally in self.tallies("calm") for value in tally.seconds)
+    def latency_ms(self, quantile: float, *phases: str) -> float:
+        seconds = sorted(value for phase in phases for tally in self.tallies(phase) for value in tally.seconds)
         return 1000 * seconds[math.ceil(quantile * len(seconds)) - 1] if seconds else math.inf
 
 
