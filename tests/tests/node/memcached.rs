@@ -264,6 +264,26 @@ fn a_rule_lets_one_client_load_a_key_while_others_wait() {
 }
 
 #[test]
+fn a_value_that_was_loaded_before_a_purge_does_not_stay() {
+    if Node::larder().is_none() {
+        return;
+    }
+    let (mut node, address) = start(&[]);
+    node.check("CACHE.RULE SET page: lease on lease-time 10m", "OK");
+    let mut early = MemcachedClient::connect(address);
+    let mut late = MemcachedClient::connect(address);
+    for (key, purge, reply) in [("page:1", "delete page:1", "NOT_FOUND"), ("page:2", "flush_all", "OK")] {
+        let read = format!("get {key}");
+        early.check(&read, "END");
+        late.check(purge, reply);
+        early.check(&format!("set {key} 4 100 3|old"), "STORED");
+        late.check(&read, "END");
+        late.check(&format!("set {key} 4 100 3|new"), "STORED");
+        early.check(&read, &format!("VALUE {key} 4 3|new|END"));
+    }
+}
+
+#[test]
 fn values_of_all_sizes_pass_while_many_clients_read() {
     if Node::larder().is_none() {
         return;

@@ -288,7 +288,7 @@ const CLUSTER: Command = Command {
             summary: "Reports that a client has got nil after waiting for the key's lease. Used internally by cluster \
                 nodes.",
             since: SINCE_LARDER,
-            args: &[key("key", KeyAccess::Read)],
+            args: &[key("key", KeyAccess::Read), token("again", "AGAIN").optional()],
             flags: Flags::FAST,
             ..ROW
         },

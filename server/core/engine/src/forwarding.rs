@@ -27,6 +27,7 @@ mod written_shards;
 use super::clients::{Client, UnblockReason};
 use crate::blocking::ReadTiming;
 use crate::cluster::ClusterView;
+use crate::key_watchers::PoolWaits;
 use crate::peer_reply::{OutgoingRequest, is_refusal};
 pub use fan_out::ClusterCursor;
 pub use first_ready::FirstReady;
@@ -396,6 +397,7 @@ impl Forwarding {
         &mut self,
         view: &ClusterView,
         client: &Client,
+        pool_waits: &PoolWaits,
         now_ms: u64,
         waited: impl FnOnce(&[u8], u64),
     ) -> Option<(usize, ForwardOutcome)> {
@@ -407,12 +409,16 @@ impl Forwarding {
             self.writes -= usize::from(forwarded.write.is_some());
             forwarded.note_in(&mut self.written, view);
         }
+        if forwarded.lease_wait.waited_since_ms().is_some() {
+            pool_waits.end(client);
+        }
         if let Some((key, millis)) = forwarded.waited(now_ms) {
             waited(key, millis);
         }
         self.timed_reads.extend(forwarded.timed_read());
         self.mget_waits -= usize::from(forwarded.lease_wait.role == LeaseRole::GetMany);
         let lease = forwarded.lease();
+        let is_reread = forwarded.lease_wait.is_reread;
         let lease_until_ms = forwarded.lease_wait.load_ms.map_or(u64::MAX, |load_ms| now_ms + load_ms);
         if forwarded.cancel_reply.is_some() {
             client.take_unblocked();
@@ -428,7 +434,10 @@ impl Forwarding {
         let output_offset = forwarded.output_offset;
         self.pending.pop_front();
         if let Some(lease) = lease {
-            self.add_lease(lease, lease_until_ms, view);
+            if lease.token != leases::NO_TOKEN {
+                pool_waits.note_remote_holder(lease.db, &lease.key, client, lease_until_ms);
+            }
+            self.add_lease(lease, is_reread, lease_until_ms, view);
         }
         Some((output_offset, outcome))
     }

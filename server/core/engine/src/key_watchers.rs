@@ -8,6 +8,7 @@
 //! dispatch serves them (`blocking`).
 
 mod leases;
+mod pool_waits;
 
 use super::blocking::{BlockedCommand, BlockedOn};
 use super::clients::Client;
@@ -15,10 +16,10 @@ use larder_base::cache_line::OwnLine;
 use larder_base::hash::ProcessHasher;
 use larder_base::while_blocked;
 use larder_rules::LoadLease;
-use larder_rules::lease::HostWaits;
 use larder_rules::load_times::LoadTimes;
 use larder_store::{ChangeKind, Store};
 use parking_lot::Mutex;
+pub use pool_waits::{PoolWaits, WaitCycle};
 use std::cell::{Cell, RefCell};
 use std::collections::hash_map::{Entry, HashMap};
 use std::collections::{BTreeMap, HashSet, VecDeque};
@@ -48,9 +49,10 @@ pub struct KeyWatchers {
     ended: AtomicStripeSet,
     /// Whether there ever was a lease.
     has_leases: AtomicBool,
+    /// When ended leases were last removed, in `Clock::steady_ms`. It dates purges without a reading of the clock.
+    swept_ms: AtomicU64,
     pub load_times: LoadTimes,
-    /// The waits for leases, by a hash of the client's host.
-    host_waits: Box<[Mutex<HostWaits>]>,
+    pub pool_waits: PoolWaits,
 }
 
 /// The numbers of keys that clients watch or wait for.
@@ -246,7 +248,8 @@ impl KeyWatchers {
             arrivals: AtomicU64::new(0),
             has_leases: AtomicBool::new(false),
             load_times: LoadTimes::default(),
-            host_waits: (0..leases::HOSTS).map(|_| Mutex::default()).collect(),
+            swept_ms: AtomicU64::new(0),
+            pool_waits: PoolWaits::default(),
             tracked_keys: AtomicUsize::new(0),
             tracked_items: AtomicUsize::new(0),
             watched_keys: AtomicUsize::new(0),
@@ -453,7 +456,8 @@ impl KeyWatchers {
         );
         let lease = part.leases.get_mut(&name).filter(|_| ends_lease);
         let token = lease.as_ref().and_then(|lease| lease.token());
-        let is_loaded = lease.is_some_and(|lease| lease.end(kind != ChangeKind::Written));
+        let is_loaded =
+            lease.is_some_and(|lease| lease.end((kind != ChangeKind::Written).then(|| self.swept_ms.load(Relaxed))));
         let token = token.filter(|_| is_loaded);
         if is_loaded && part.leases.get(&name).is_some_and(|lease| lease.is_obsolete(0)) {
             part.leases.remove(&name);

@@ -52,9 +52,8 @@ impl BlockOnKeys for Ctx<'_> {
                 key_watchers::mark_ready(stripe, db, key.bytes);
             }
         }
-        let client = &self.session.client;
-        if wait.blocked_on == BlockedOn::Value && !client.awaits_lease.swap(true, Relaxed) {
-            self.engine.key_watchers.host_waits(&client.address).begin(blocked.since_ms);
+        if wait.blocked_on == BlockedOn::Value {
+            self.engine.key_watchers.pool_waits.begin(&self.session.client, blocked.since_ms);
         }
         self.session.client.block(wait.timeout_ms.is_some());
         let until = next_wait(&blocked);
@@ -127,10 +126,7 @@ pub fn retry_if_due(engine: &Engine, blocked: &BlockedCommand, now_ms: u64) {
 
 /// Removes a blocked command from all queues. The caller holds no stripe.
 pub fn leave(engine: &Engine, blocked: &Arc<BlockedCommand>) {
-    blocked.client.awaited_holder.store(0, Relaxed);
-    if blocked.client.awaits_lease.swap(false, Relaxed) {
-        engine.key_watchers.host_waits(&blocked.client.address).end();
-    }
+    engine.key_watchers.pool_waits.end(&blocked.client);
     let db = engine.store.database(blocked.db);
     for (stripe, key) in &blocked.keys {
         engine.key_watchers.remove_waiter(&engine.store, *stripe, db, key, blocked);

@@ -11,6 +11,7 @@ use std::time::Instant;
 /// Releases the leases of a closed connection, so that other clients can load these keys. The caller holds no
 /// stripe.
 fn release_leases(engine: &Engine, session: &Session) {
+    engine.key_watchers.pool_waits.end(&session.client);
     for (stripe, db, key) in session.client.take_leases() {
         if let Some(token) = engine.key_watchers.release_lease(stripe, db, &key, session.client.id) {
             engine.rules.with_rule(&key, |rule| rule.counts.handed_over.add(1));

@@ -74,8 +74,8 @@ pub struct LoadLease {
     turns: Turns,
     /// Until when an ordinary client that got nil may write the key. The lease stays until then, to hear of purges.
     nils_until_ms: u64,
-    /// Whether the key was purged since [`LoadLease::take_purge`].
-    is_purged: bool,
+    /// When the key was first purged since [`LoadLease::take_purge`], or a moment earlier.
+    purged_ms: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -109,25 +109,15 @@ pub struct LeaseRequest {
     pub wait_ms: u64,
     pub is_gradual: bool,
     pub may_wait: bool,
-    pub sharing: Sharing,
+    /// Whether it comes from another node, whose clients share the connection.
+    pub is_forwarded: bool,
+    /// Whether it may be the second read of a caller that is about to load the key.
+    pub is_reread: bool,
     pub stale: StaleUse,
     /// Whether the client may be asked to load the value. If not, it gets the stale value or nil.
     pub may_load: bool,
     /// Whether the rule's limit on concurrent loads is reached.
     pub is_busy: bool,
-}
-
-/// Who uses the connection of a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sharing {
-    /// One caller at a time, for all that is known. A pool may lend it to the next.
-    Exclusive,
-    /// The same, and a read of a key that the connection is loading is known to come from the next.
-    Lent,
-    /// Several callers of one client at once.
-    Shared,
-    /// The clients of another node, which tells them apart.
-    Forwarded,
 }
 
 /// What a client gets.
@@ -173,9 +163,7 @@ impl LoadLease {
         let has_stale = request.stale.if_error || request.stale.while_loading;
         let decision = match self.state {
             LeaseState::Held if request.stale.while_loading => LeaseDecision::Stale,
-            LeaseState::Held => {
-                self.wait_ms(connection, now_ms, request).map_or(LeaseDecision::Nil, LeaseDecision::Wait)
-            }
+            LeaseState::Held => self.wait_ms(now_ms, request).map_or(LeaseDecision::Nil, LeaseDecision::Wait),
             LeaseState::BackingOff if now_ms < self.until_ms && request.stale.if_error => LeaseDecision::Stale,
             LeaseState::Bypassed if now_ms < self.until_ms => LeaseDecision::Nil,
             _ if request.is_busy && has_stale => LeaseDecision::Stale,
@@ -197,7 +185,7 @@ impl LoadLease {
 
     /// Whether a client with a token is next, because it reports the end of its load and the earlier readers may not.
     fn yields_to(&self, connection: u64, now_ms: u64, request: &LeaseRequest) -> bool {
-        let is_own = self.holder == connection && request.sharing != Sharing::Forwarded;
+        let is_own = self.holder == connection && !request.is_forwarded;
         let is_overdue = !request.stale.while_loading && now_ms > self.since_ms + request.wait_ms;
         request.by_token
             && (self.state == LeaseState::Bypassed
@@ -216,19 +204,16 @@ impl LoadLease {
         }
     }
 
-    /// How long a connection waits for the load under way before it asks again. `None` if it should not wait.
-    pub fn wait_ms(&self, connection: u64, now_ms: u64, request: &LeaseRequest) -> Option<u64> {
+    /// How long a reader waits for the load under way before it asks again. `None` if it should not wait.
+    pub fn wait_ms(&self, now_ms: u64, request: &LeaseRequest) -> Option<u64> {
         if self.state != LeaseState::Held || request.stale.while_loading || !request.may_wait {
             return None;
         }
-        // The loader itself may read again. Further reads come from callers to which a pool lent the connection.
-        let may_be_loader =
-            self.holder == connection && request.sharing == Sharing::Exclusive && self.turns.loads_of(connection) == 1;
         // Callers with tokens would otherwise queue up, to fail one after another.
         let keeps_failing = self.failed_loads >= FAILED_LOADS_MAX && !request.is_busy;
         let wait_ms = if request.by_token {
             if keeps_failing { 0 } else { request.wait_ms }
-        } else if may_be_loader {
+        } else if request.is_reread {
             0
         } else {
             self.turns.wait_ms(now_ms, request, self.usual_ms)
@@ -314,18 +299,18 @@ impl LoadLease {
         self.nils_until_ms = 0;
     }
 
-    /// The key was written, or with `is_purge` deleted. Returns whether that has ended the lease.
-    pub fn end(&mut self, is_purge: bool) -> bool {
-        self.is_purged |= is_purge;
+    /// The key was written, or deleted at `purged_ms`. Returns whether that has ended the lease.
+    pub fn end(&mut self, purged_ms: Option<u64>) -> bool {
+        self.purged_ms = self.purged_ms.or(purged_ms);
         self.failed_loads = 0;
         self.turns = Turns::default();
         self.first_until_ms = None;
         std::mem::replace(&mut self.state, LeaseState::Ended) != LeaseState::Ended
     }
 
-    /// Whether the key was purged since the last call.
-    pub fn take_purge(&mut self) -> bool {
-        std::mem::take(&mut self.is_purged)
+    /// When the key was first purged since the last call, if it was.
+    pub fn take_purge(&mut self) -> Option<u64> {
+        self.purged_ms.take()
     }
 
     /// Whether another reader has asked for the key during its load.

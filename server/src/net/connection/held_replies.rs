@@ -51,12 +51,16 @@ impl Connection {
             forwarding.limit_retries(now_ms + STOP_RETRY_MS);
             forwarding.withdraw_blocked();
         }
-        let again_ms = forwarding.poll(&view, &client, now_ms);
+        let pool_waits = &engine.key_watchers.pool_waits;
+        let mut again_ms = forwarding.poll(&view, &client, now_ms);
+        if !self.session.leases.is_shared && forwarding.yield_to_pool(&engine.clients, &client, pool_waits, now_ms) {
+            again_ms = forwarding.poll(&view, &client, now_ms);
+        }
         let mut replies = Vec::new();
         let note_wait = |key: &[u8], millis| {
             engine.rules.with_rule(key, |rule| rule.counts.record_wait(millis));
         };
-        while let Some((at, outcome)) = forwarding.take_finished(&view, &client, now_ms, note_wait) {
+        while let Some((at, outcome)) = forwarding.take_finished(&view, &client, pool_waits, now_ms, note_wait) {
             match outcome {
                 ForwardOutcome::Reply(reply) => {
                     if forwarding.is_last_reply(&reply) {

@@ -223,3 +223,87 @@ fn a_search_by_pattern_outdates_the_loads_of_all_shards() {
         }
     }
 }
+
+/// Two shards whose leases never end by themselves, and keys that node 0 has to forward.
+fn cluster_with_remote_keys() -> (Cluster, [String; 2]) {
+    let rule = ("--rule", "hot: lease on lease-wait 10m lease-time 10m");
+    let cluster = Cluster::start(2, &[("--cluster-replicas", "0"), ("--routing", "auto"), rule]);
+    cluster.wait_until_healthy();
+    let mut keys = (0..).map(|number| format!("hot:{number}")).filter(|key| cluster.primary_of(key) == 1);
+    let keys = [keys.next().unwrap(), keys.next().unwrap()];
+    (cluster, keys)
+}
+
+#[test]
+fn forwarded_waits_leave_the_loader_a_connection_of_its_pool() {
+    let _turn = side_by_side();
+    let (cluster, [key, _]) = cluster_with_remote_keys();
+    let read = format!("GET {key}");
+    let mut lent = cluster.client(0);
+    let mut waiter = cluster.client(0);
+    // Its first two reads never wait.
+    lent.check_all(&[&read, &read], "nil");
+    waiter.send(&read);
+    lent.check(&read, "nil");
+    lent.check(&format!("SET {key} v"), "OK");
+    waiter.expect("v");
+}
+
+#[test]
+fn a_forwarded_client_that_reads_twice_fills_after_each_deletion() {
+    let _turn = side_by_side();
+    let (cluster, [key, _]) = cluster_with_remote_keys();
+    let read = format!("GET {key}");
+    let mut client = cluster.client(0);
+    for _ in 0..3 {
+        client.check_all(&[&read, &read], "nil");
+        client.check(&format!("SET {key} v"), "OK");
+        client.check(&format!("DEL {key}"), "1");
+    }
+}
+
+#[test]
+fn forwarded_waits_for_the_keys_of_each_other_end() {
+    let _turn = side_by_side();
+    let (cluster, [one, other]) = cluster_with_remote_keys();
+    let mut loaders = [(cluster.client(0), &one, &other), (cluster.client(0), &other, &one)];
+    for (client, own, _) in &mut loaders {
+        client.check(&format!("GET {own}"), "nil");
+    }
+    std::thread::scope(|scope| {
+        for (client, own, needed) in &mut loaders {
+            scope.spawn(move || {
+                client.call(&format!("GET {needed}"));
+                client.check(&format!("SET {own} v"), "OK");
+            });
+        }
+    });
+    for key in [&one, &other] {
+        cluster.client(1).check(&format!("GET {key}"), "v");
+    }
+}
+
+#[test]
+fn a_moved_slot_keeps_the_load_after_a_purge_and_not_the_one_before() {
+    let _turn = side_by_side();
+    let rule = ("--rule", "hot: lease on lease-time 10m");
+    let mut cluster = Cluster::start(1, &[("--cluster-replicas", "0"), ("--routing", "auto"), rule]);
+    let keys: Vec<String> = (0..20).map(|number| format!("hot:{number}")).collect();
+    let mut early = cluster.client(0);
+    let mut late = cluster.client(0);
+    for key in &keys {
+        early.check(&format!("GET {key}"), "nil");
+        late.check(&format!("DEL {key}"), "0");
+        late.check(&format!("GET {key}"), "nil");
+        early.check(&format!("SET {key} old"), "OK");
+    }
+    let node = cluster.add();
+    cluster.run(node);
+    wait_until_even(&cluster, 2);
+    assert!(keys.iter().any(|key| cluster.primary_of(key) == node));
+    for key in &keys {
+        late.check(&format!("EXISTS {key}"), "0");
+        late.check(&format!("SET {key} new"), "OK");
+        early.check(&format!("GET {key}"), "new");
+    }
+}

@@ -206,3 +206,26 @@ fn an_overflowing_queue_costs_only_the_keys_of_changed_slots() {
     sites.heal();
     west.check("MGET product:{a}0 product:{b}", r#"[nil, "loaded"]"#);
 }
+
+#[test]
+fn a_deletion_in_another_site_outdates_a_load() {
+    let sites = TwoSites::start(&[]);
+    let [mut east, mut west] = sites.clients();
+    for prefix in ["product:", "session:"] {
+        for client in [&mut east, &mut west] {
+            client.check(&format!("CACHE.RULE SET {prefix} lease on lease-time 1h"), "OK");
+        }
+        east.check(&format!("GET {prefix}1"), "nil");
+        west.check(&format!("DEL {prefix}1"), "0");
+        west.check(&format!("GET {prefix}1"), "nil");
+        west.check(&format!("SET {prefix}1 new"), "OK");
+        sites.settle();
+        east.check(&format!("SET {prefix}1 old"), "OK");
+        sites.settle();
+        assert_ne!(west.text(&format!("GET {prefix}1")), "old", "{prefix}");
+        east.check(&format!("GET {prefix}1"), "nil");
+        east.check(&format!("SET {prefix}1 new"), "OK");
+        sites.settle();
+        east.check(&format!("GET {prefix}1"), "new");
+    }
+}

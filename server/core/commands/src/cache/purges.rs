@@ -11,7 +11,7 @@ use larder_operations::key_events::EmitEvents;
 use larder_operations::loads;
 use larder_operations::recording::Replicate;
 use larder_rules::{LoadLease, Rule, frameworks};
-use larder_store::{Key, MissRule, NewValue, OpenLoad};
+use larder_store::{Key, MissRule, NewValue, NilKind, OpenLoad};
 
 /// For how long after an outdated write those of unread keys may belong to that load.
 const FURTHER_WRITES_MS: u64 = 1000;
@@ -26,8 +26,13 @@ pub(super) fn apply(cx: &mut Ctx<'_>, key: Key<'_>, tags: &[&[u8]]) -> Option<u6
     cx.store.peek(key);
     cx.store.notify_listener();
     let now_ms = cx.now_ms();
-    let (is_purged, held) = with_lease(cx, key, |lease, _| (lease.take_purge(), lease.token()))?;
-    if is_purged && let Some(miss) = cx.store.open_miss(key) {
+    let (purge_age_ms, held) = with_lease(cx, key, |lease, steady_ms| {
+        (lease.take_purge().map(|purged_ms| steady_ms.saturating_sub(purged_ms)), lease.token())
+    })?;
+    if let Some(age_ms) = purge_age_ms
+        && let Some(miss) = cx.store.open_miss(key)
+    {
+        miss.end_overtaken(now_ms.saturating_sub(age_ms));
         miss.outdate(now_ms);
     }
     let token = cx.store.open_miss(key).and_then(|miss| miss.oldest_token(now_ms)).or(held)?;
@@ -49,11 +54,11 @@ fn end_lease(cx: &Ctx<'_>, key: Key<'_>) {
     with_lease(cx, key, |lease, _| lease.take_purge());
 }
 
-/// Records that the client gets nil for a key, after [`apply`]. It `is_look` if its command takes no lease.
-pub(super) fn open_load(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, token: u64, is_look: bool) {
+/// Records that the client gets nil for a key, after [`apply`].
+pub(super) fn open_load(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, token: u64, kind: NilKind) {
     let mut load = OpenLoad::new(cx.session.client.id, cx.now_ms());
     load.token = Some(token);
-    load.is_look = is_look;
+    load.kind = kind;
     cx.store.open_load(key, miss_rule(rule), load);
 }
 
@@ -140,16 +145,16 @@ fn count_if_outdated(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, value: &[u8]) 
     if cx.store.open_miss(key).is_some_and(|miss| miss.take_ended_outdated(id, is_lent, now_ms)) {
         return true;
     }
+    if is_direct && cx.store.open_miss(key).is_some_and(|miss| miss.awaits_last_write_after_reread(now_ms)) {
+        rule.counts.lent_connections.note(steady_ms);
+        rule.counts.pooled_fills.note(steady_ms);
+    }
     let Some(miss) = cx.store.open_miss(key).filter(|miss| miss.has_loads(now_ms) || miss.is_in_doubt(now_ms)) else {
         // Without a record, an increment could not restore a counter.
         return follows_outdated_fill(cx, key, rule) && parse_i64(value).is_none();
     };
     let has_missed = miss.has_load_of(id, now_ms);
     if is_direct && !has_missed && miss.has_loads(now_ms) {
-        rule.counts.pooled_fills.note(steady_ms);
-    }
-    if is_direct && miss.awaits_last_write_after_reread(now_ms) {
-        rule.counts.lent_connections.note(steady_ms);
         rule.counts.pooled_fills.note(steady_ms);
     }
     let client = (is_direct && !rule.counts.pooled_fills.is_recent(steady_ms)).then_some(id);

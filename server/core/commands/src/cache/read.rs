@@ -1,20 +1,20 @@
 //! Reads under a rule: misses, leases, stale values and early refresh.
 
-use super::waits::{self, LeaseWait, WaitCycle, block_on_values, may_wait, wait_budget_ms};
+use super::waits::{self, LeaseWait, block_on_values, may_wait, wait_budget_ms};
 use super::write::{history_hash, with_lease};
 use super::{Args, Ctx, ErrorReply, Outcome, Reply, entry_state, freshness, purges};
 use larder_base::cache_meta::CacheMeta;
 use larder_cluster::version::ProtocolVersion;
 use larder_engine::cache::Rules;
 use larder_engine::context::REPLIED;
+use larder_engine::key_watchers::WaitCycle;
 use larder_engine::peer_reply::{GRANTED, KEYS_LEASED, LEASED};
 use larder_engine::value_view::{ValueView, WholeString};
 use larder_operations::key_events::EmitEvents;
 use larder_operations::loads::{self, admit_next_load};
 use larder_rules::early_refresh::is_too_early_to_refresh;
-use larder_rules::lease::Sharing;
 use larder_rules::{EntryState, LeaseDecision, LeaseRequest, LoadLease, Rule, StaleUse, StatedTimes, lease_wait};
-use larder_store::{CacheEntry, Key, MissReader};
+use larder_store::{CacheEntry, Key, MissReader, NilKind};
 use larder_types::hash::Hash;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -171,9 +171,9 @@ fn wait_for_many(cx: &mut Ctx<'_>, keys: &[Key<'_>]) -> Option<Outcome> {
         }
         purges::apply(cx, key, &[]);
         let terms = lease_terms(cx, key, &rule, LeaseLookup { may_wait: true, ..LeaseLookup::WITHOUT_LEASE });
-        let (terms, key_cycle) = with_cycle(cx, key, terms);
-        let client_id = cx.session.client.id;
-        if let Some(Some(retry_ms)) = with_lease(cx, key, |lease, now_ms| lease.wait_ms(client_id, now_ms, &terms)) {
+        let (mut terms, key_cycle) = with_cycle(cx, key, terms);
+        terms.is_reread = is_reread(cx, key, &rule);
+        if let Some(Some(retry_ms)) = with_lease(cx, key, |lease, now_ms| lease.wait_ms(now_ms, &terms)) {
             rule.counts.waits.add(u64::from(cx.session.is_of_client()));
             if key_cycle != WaitCycle::None {
                 cycle = key_cycle;
@@ -320,6 +320,7 @@ pub(super) fn request_lease(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, lookup:
         terms.stale = StaleUse::default();
     }
     terms.token = token;
+    terms.is_reread = is_reread(cx, key, rule);
     let starts = |limit| counts.loads.try_start(token, steady + terms.lease_ms, limit, steady);
     // With an open circuit breaker, clients that can be served stale get no lease.
     let is_held_back = terms.stale.if_error && policy.circuit_breaker.is_some() && counts.breaker.is_open(steady);
@@ -341,7 +342,13 @@ pub(super) fn request_lease(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, lookup:
         (verdict, lease.failed_loads() > failed_loads)
     });
     if !lookup.by_token && matches!(verdict, LeaseDecision::Granted | LeaseDecision::Nil) {
-        purges::open_load(cx, key, rule, token, !lookup.may_load);
+        let kind = match verdict {
+            _ if !lookup.may_load => NilKind::Look,
+            LeaseDecision::Nil if terms.is_reread => NilKind::Reread,
+            LeaseDecision::Nil if !terms.may_wait && wait_budget_ms(cx, rule) > 0 => NilKind::CutShort,
+            _ => NilKind::Load,
+        };
+        purges::open_load(cx, key, rule, token, kind);
     }
     if !matches!(verdict, LeaseDecision::Wait(_)) {
         cx.session.client.awaited_holder.store(0, Relaxed);
@@ -429,7 +436,8 @@ fn lease_terms(cx: &Ctx<'_>, key: Key<'_>, rule: &Rule, lookup: LeaseLookup) -> 
         wait_ms: lease_wait(policy).as_millis() as u64,
         is_gradual: policy.releases_gradually(),
         may_wait: lookup.may_wait,
-        sharing: sharing(cx, rule),
+        is_forwarded: cx.session.is_forwarder(),
+        is_reread: false,
         stale,
         may_load: lookup.may_load,
         is_busy: false,
@@ -445,16 +453,20 @@ fn with_cycle(cx: &Ctx<'_>, key: Key<'_>, terms: LeaseRequest) -> (LeaseRequest,
     (LeaseRequest { is_gradual: terms.is_gradual || cycle == WaitCycle::ThroughOthers, ..terms }, cycle)
 }
 
-/// Who uses the client's connection.
-fn sharing(cx: &Ctx<'_>, rule: &Rule) -> Sharing {
-    if cx.session.is_forwarder() {
-        Sharing::Forwarded
-    } else if cx.session.leases.is_shared || rule.policy.lease_blocking {
-        Sharing::Shared
-    } else if rule.counts.lent_connections.is_recent(cx.engine.clock.steady_ms()) {
-        Sharing::Lent
-    } else {
-        Sharing::Exclusive
+/// Whether a read may come from the caller that has just got nil on this connection. Further reads come from callers to which a
+/// pool has lent it. Another node decides that for its clients.
+fn is_reread(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule) -> bool {
+    let has_other_callers = cx.session.is_forwarder()
+        || cx.session.leases.is_shared
+        || rule.policy.lease_blocking
+        || rule.counts.lent_connections.is_recent(cx.engine.clock.steady_ms());
+    let id = cx.session.client.id;
+    let now_ms = cx.now_ms();
+    match cx.store.open_miss(key).map_or(0, |miss| miss.turns_of(id, now_ms)) {
+        _ if has_other_callers => false,
+        // The holder's value was discarded.
+        0 => with_lease(cx, key, |lease, _| lease.holder()).flatten() == Some(id),
+        turns => turns == 1,
     }
 }
 
@@ -463,9 +475,14 @@ fn is_only_for_loads(cx: &Ctx<'_>, key: Key<'_>, stale: StaleUse) -> bool {
     stale.while_loading && !stale.if_error && cx.store.entry(key).is_none()
 }
 
-/// `CLUSTER MISSED key`: another node has ended a client's wait for the key with nil.
+/// `CLUSTER MISSED key [AGAIN]`: another node has ended a client's wait for the key with nil, or answered its second read.
 pub fn count_nil_of_node(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let key = args.key()?;
+    let kind = match args.rest().next() {
+        None => NilKind::Load,
+        Some(word) if word.eq_ignore_ascii_case(b"AGAIN") => NilKind::Reread,
+        Some(_) => return Err(ErrorReply::Syntax),
+    };
     if let Some(rule) = cx.engine.rules.find(key.bytes).filter(|rule| rule.policy.lease) {
         purges::apply(cx, key, &[]);
         let terms = lease_terms(cx, key, &rule, LeaseLookup { may_load: true, ..LeaseLookup::WITHOUT_LEASE });
@@ -474,7 +491,7 @@ pub fn count_nil_of_node(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         cx.store.report_changes(key);
         let count = |lease: &mut LoadLease| lease.count_nil(cx.session.client.id, now_ms, &terms);
         cx.engine.key_watchers.with_lease_or_new(key.place.stripe(), cx.store.db(), key.bytes, now_ms, count);
-        purges::open_load(cx, key, &rule, terms.token, false);
+        purges::open_load(cx, key, &rule, terms.token, kind);
         rule.counts.misses.add(1);
     }
     cx.reply.ok();

@@ -2,41 +2,16 @@
 
 use super::write::with_lease;
 use super::{BlockedOn, BlockingWait, Ctx, Outcome, Reply};
+use larder_engine::key_watchers::WaitCycle;
 use larder_operations::blocked_commands::BlockOnKeys;
-use larder_rules::lease::PoolProbe;
 use larder_rules::{Rule, frameworks, lease_wait};
 use larder_store::Key;
-use std::sync::atomic::Ordering::{Relaxed, SeqCst};
-
-/// The longest chain of clients that wait for each other in which a cycle is found.
-const WAIT_CHAIN_MAX: usize = 64;
-
-/// Where the chain of lease holders leads for which a read is about to wait.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum WaitCycle {
-    /// To a client that is not waiting.
-    #[default]
-    None,
-    /// The read's own connection holds the lease. A pool may have lent it to another caller.
-    OwnLease,
-    /// Back to the read's connection, through others. Unless callers share them, none of these will set its key.
-    ThroughOthers,
-}
+use std::sync::atomic::Ordering::Relaxed;
 
 /// Notes that the client is about to wait for the holder of a key's lease, and follows the chain.
 pub(super) fn find_cycle(cx: &Ctx<'_>, key: Key<'_>) -> WaitCycle {
-    let client = &cx.session.client;
     let holder = with_lease(cx, key, |lease, _| lease.holder()).flatten();
-    let other = holder.filter(|holder| *holder != client.id);
-    client.awaited_holder.store(other.unwrap_or(0), SeqCst);
-    let awaited_by = |id: &u64| Some(cx.engine.clients.get(*id)?.awaited_holder.load(SeqCst));
-    if holder == Some(client.id) {
-        WaitCycle::OwnLease
-    } else if std::iter::successors(other, awaited_by).take(WAIT_CHAIN_MAX).any(|id| id == client.id) {
-        WaitCycle::ThroughOthers
-    } else {
-        WaitCycle::None
-    }
+    WaitCycle::find(&cx.engine.clients, &cx.session.client, holder)
 }
 
 /// Shortens a wait of `wait_ms` if it may keep a loader from its pool's connections. With 0 the read gets nil.
@@ -46,19 +21,7 @@ pub(super) fn limit_for_pool(cx: &Ctx<'_>, cycle: WaitCycle, wait_ms: u64) -> u6
         return wait_ms;
     }
     let now_ms = cx.engine.clock.steady_ms();
-    let mut probe = session.client.pool_probe.lock();
-    let mut host = cx.engine.key_watchers.host_waits(&session.client.address);
-    // Otherwise the read is repeated for a client that waits, and that its host has counted.
-    if !session.is_of_client() {
-        return if cycle == WaitCycle::None { wait_ms } else { wait_ms.min(probe.wait_ms(&mut host, now_ms)) };
-    }
-    if probe.passes(&mut host, now_ms) {
-        0
-    } else if cycle == WaitCycle::None {
-        wait_ms
-    } else {
-        wait_ms.min(PoolProbe::FIRST_MS)
-    }
+    cx.engine.key_watchers.pool_waits.limit(&session.client, cycle, session.is_of_client(), wait_ms, now_ms)
 }
 
 /// How long a read waits for a value that is probably on its way, although nobody has a lease. The readers that one write of a load

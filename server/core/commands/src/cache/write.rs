@@ -317,7 +317,7 @@ pub fn note_refused_fill(cx: &mut Ctx<'_>, key: Key<'_>) {
     if !ends_load {
         return;
     }
-    if let Some((token, true)) = with_lease(cx, key, |lease, _| (lease.token(), lease.end(false))) {
+    if let Some((token, true)) = with_lease(cx, key, |lease, _| (lease.token(), lease.end(None))) {
         cx.store.clear_write_time(key);
         token.iter().for_each(|token| loads::end(cx.engine, key.bytes, *token));
         key_watchers::mark_ready(key.place.stripe(), cx.store.db(), key.bytes);

@@ -5,8 +5,10 @@
 //! a `GET` gets the nil that it would have got at first, and the other node is told. An `MGET` needs the values of its other
 //! keys, so later writes stay behind it, and it runs once more in a transaction, where nothing waits.
 
-use super::{ForwardedRequest, Forwarding};
+use super::{ForwardedRequest, Forwarding, RETRY_MS};
+use crate::clients::{Client, Clients};
 use crate::cluster::ClusterView;
+use crate::key_watchers::{PoolWaits, WaitCycle};
 use crate::peer_reply::{OutgoingRequest, RemoteLease, encode_request};
 use larder_wire::slot;
 
@@ -63,6 +65,8 @@ pub struct RemoteLeaseWait {
     pub(super) may_wait: bool,
     /// Whether it goes on waiting when other reads arrive: its rule has `lease-blocking`.
     delays_reads: bool,
+    /// Whether it does not wait because it may come from the connection's own loader.
+    pub(super) is_reread: bool,
     /// The `lease-time` of its rule, if this node knows one.
     pub load_ms: Option<u64>,
     /// When the connection began to wait, which may have been for an earlier read.
@@ -73,7 +77,7 @@ pub struct RemoteLeaseWait {
 
 impl RemoteLeaseWait {
     pub fn new(role: LeaseRole, may_wait: bool, delays_reads: bool, since_ms: Option<u64>) -> RemoteLeaseWait {
-        RemoteLeaseWait { role, may_wait, delays_reads, since_ms, until_ms: None, load_ms: None }
+        RemoteLeaseWait { role, may_wait, delays_reads, since_ms, ..RemoteLeaseWait::default() }
     }
 
     /// The other node asks the read to wait, for at most `wait_ms` in all.
@@ -140,21 +144,43 @@ impl Forwarding {
         self.has_delaying_reads &= spares_delaying;
     }
 
+    /// Ends the wait of a read that may keep a loader from its pool's connections, and returns whether it has. It is for a
+    /// connection with one caller at a time, and follows each [`Forwarding::poll`].
+    #[inline]
+    pub fn yield_to_pool(&mut self, clients: &Clients, client: &Client, pool_waits: &PoolWaits, now_ms: u64) -> bool {
+        let is_waiting = |read: &&mut ForwardedRequest| read.lease_wait.may_wait && read.lease_wait.until_ms.is_some();
+        let Some(read) = self.pending.front_mut().filter(is_waiting) else { return false };
+        let holder = read.key().and_then(|key| pool_waits.remote_holder(read.db, key, now_ms));
+        // The client may have filled the key since, and another node's client holds its next lease.
+        let is_open = self.leases.iter().any(|open| open.lease.db == read.db && read.key() == Some(&open.lease.key));
+        let holder = holder.filter(|holder| *holder != client.id || is_open);
+        let cycle = WaitCycle::find(clients, client, holder);
+        let is_new = pool_waits.begin(client, now_ms);
+        read.lease_wait.may_wait = pool_waits.limit(client, cycle, is_new, RETRY_MS, now_ms) > 0;
+        !read.lease_wait.may_wait
+    }
+
     /// Decides whether a command that is about to be sent may wait. Returns whether it is the fill for one of the leases.
     pub(super) fn prepare_lease_wait(&mut self, forwarded: &mut ForwardedRequest, is_shared: bool) -> bool {
         let is_of_key =
             |OpenLease { lease, .. }: &OpenLease| lease.db == forwarded.db && forwarded.key() == Some(&lease.key);
         self.leases.retain(|open| forwarded.sent_ms < open.until_ms);
         let own = self.leases.iter().position(is_of_key);
-        let wait = &mut forwarded.lease_wait;
-        if wait.role == LeaseRole::Set {
-            return own.and_then(|at| self.leases.remove(at)).is_some();
+        if forwarded.lease_wait.role == LeaseRole::Set {
+            let is_fill = own.and_then(|at| self.leases.remove(at)).is_some();
+            if is_fill && !is_shared {
+                // Its caller may have read twice.
+                self.leases.retain(|open| !is_of_key(open));
+            }
+            return is_fill;
         }
+        let wait = &mut forwarded.lease_wait;
         // The client of a pipeline may have to load an earlier key, and read no reply until it has them all.
         wait.may_wait &= wait.delays_reads || self.is_idle() || self.has_yielding_reads;
         // The next read on the connection that has the lease may come from the loader, unless others share it.
         if let Some(at) = own.filter(|_| wait.may_wait) {
             wait.may_wait = std::mem::replace(&mut self.leases[at].is_read_again, true) || is_shared;
+            wait.is_reread = !wait.may_wait;
         }
         self.has_yielding_reads = self.has_yielding_reads && !self.is_idle() || wait.may_wait && !wait.delays_reads;
         self.has_delaying_reads |= wait.may_wait && wait.delays_reads;
@@ -162,7 +188,7 @@ impl Forwarding {
     }
 
     /// Remembers a nil that the client has got, unless it has sent the key's value already.
-    pub(super) fn add_lease(&mut self, lease: RemoteLease, until_ms: u64, view: &ClusterView) {
+    pub(super) fn add_lease(&mut self, lease: RemoteLease, is_reread: bool, until_ms: u64, view: &ClusterView) {
         let is_fill =
             |later: &ForwardedRequest| later.lease_wait.role == LeaseRole::Set && later.key() == Some(&lease.key);
         let is_of_key = |OpenLease { lease: known, .. }: &OpenLease| known.db == lease.db && known.key == lease.key;
@@ -170,7 +196,8 @@ impl Forwarding {
             && !self.has_input_ended
             && let Some(to) = view.primary_id_of(slot::of(&lease.key).number())
         {
-            let request = encode_request([&b"CLUSTER"[..], b"MISSED", &lease.key].into_iter());
+            let words = [&b"CLUSTER"[..], b"MISSED", &lease.key, b"AGAIN"];
+            let request = encode_request(words.into_iter().take(if is_reread { 4 } else { 3 }));
             self.outgoing.push(OutgoingRequest { db: Some(lease.db), ..OutgoingRequest::without_reply(to, request) });
         }
         if !self.pending.iter().take(LEASES_MAX).any(is_fill) {

@@ -4,22 +4,15 @@
 //! A stripe with leases is always in the set `ended`, until [`KeyWatchers::remove_ended_leases`] finds none left.
 
 use super::{KeyWatchers, PhysicalKey, StripeWatchers, WaitQueues, mark_ready};
-use crate::endpoint::Endpoint;
-use larder_base::hash::ProcessHasher;
-use larder_rules::lease::HostWaits;
 use larder_rules::{LeaseRequest, LoadLease};
 use larder_store::{ChangeKind, Store};
-use parking_lot::MutexGuard;
-use std::hash::BuildHasher;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// The number of leases in a stripe from which on some are dropped, at about 200 bytes each plus the key.
 const LEASES_MAX: usize = 512;
 
 /// How many are dropped at once, so that a flood of misses rarely has to look at all.
 const DROPPED_LEASES: usize = 128;
-
-/// The number of places for the waits of hosts. Hosts that share one count as one.
-pub(super) const HOSTS: usize = 1024;
 
 impl StripeWatchers {
     /// Drops leases that nobody waits for, from the rules that have the most.
@@ -156,7 +149,7 @@ impl KeyWatchers {
             let mut part = part.lock();
             for ((_, key), lease) in part.leases.iter_mut().filter(|((db, key), _)| concerns(*db, key)) {
                 held.extend(lease.token().map(|token| (key.clone(), token)));
-                lease.end(true);
+                lease.end(Some(self.swept_ms.load(Relaxed)));
             }
             let waits =
                 |((db, key), queue): &(&PhysicalKey, &WaitQueues)| concerns(*db, key) && !queue.values.is_empty();
@@ -165,17 +158,9 @@ impl KeyWatchers {
         held
     }
 
-    /// The latest waits of the clients on the host of this address.
-    pub fn host_waits(&self, address: &Endpoint) -> MutexGuard<'_, HostWaits> {
-        let ip = match address {
-            Endpoint::Tcp(address) => Some(address.ip()),
-            Endpoint::Unix(_) => None,
-        };
-        self.host_waits[ProcessHasher.hash_one(ip) as usize % HOSTS].lock()
-    }
-
     /// Removes ended leases, and stops unused change reports. The caller holds no stripe.
     pub fn remove_ended_leases(&self, store: &Store, now_ms: u64) {
+        self.swept_ms.store(now_ms, Relaxed);
         for stripe in self.ended.take() {
             let (is_empty, has_leases) = {
                 let mut part = self.parts[stripe].lock();

@@ -147,7 +147,7 @@ mod tests {
                 forwarding.poll(&view, &owner, 0);
                 let_time_pass();
             }
-            assert!(forwarding.take_finished(&view, &owner, 0, |_, _| ()).is_some());
+            assert!(forwarding.take_finished(&view, &owner, &Default::default(), 0, |_, _| ()).is_some());
             record_forwarded_reads(&client.node, &mut client.session);
             let (calls, longest) = latency(&client, line.split(' ').next().unwrap());
             assert!(calls == 1 && longest >= WAITED_MICROS, "{line}: {calls} calls of up to {longest} us");

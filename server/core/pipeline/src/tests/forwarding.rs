@@ -77,7 +77,7 @@ fn done(client: &mut TestClient, now_ms: u64) -> Option<String> {
     let (view, owner) = (client.node.cluster.view(), client.session.client.clone());
     let forwarding = client.session.forwarding.as_mut()?;
     forwarding.poll(&view, &owner, now_ms);
-    Some(match forwarding.take_finished(&view, &owner, 0, |_, _| ())?.1 {
+    Some(match forwarding.take_finished(&view, &owner, &Default::default(), 0, |_, _| ())?.1 {
         ForwardOutcome::Reply(reply) => String::from_utf8(reply).unwrap().trim_end().replace("\r\n", " "),
         ForwardOutcome::Lost => "lost".to_owned(),
         ForwardOutcome::Withdrawn => "withdrawn".to_owned(),

@@ -1,12 +1,12 @@
 //! Ends the waits of a client whose pool has no connection left for the loader's write.
 //!
 //! A pool lends the loader's connection to the next caller, who waits on it. Once all its connections wait, the write queues
-//! behind every other caller. The server sees two signs: a wait closes a cycle of lease holders, and the host, which has several
-//! waiting connections, begins no more waits. A pool with room looks the same when nobody else is calling. So one reader gets nil,
+//! behind every other caller. The server sees two signs: a wait closes a cycle of lease holders, and the host
+//! begins no more waits. A pool with room looks the same when nobody else is calling. So one reader gets nil,
 //! as a *probe*. If its connection is back at once, callers are queueing for it, and they get nil until the queue is empty. If
 //! not, the host's pool is known to hold that many waits.
 
-/// Fewer waiting connections of a host are no sign of a full pool.
+/// Fewer waiting connections of a host are a weak sign of a full pool.
 const WAITING_MIN: u32 = 2;
 
 /// For how long a host is known to hold a number of waits.
@@ -17,8 +17,8 @@ const QUIET_MS: u64 = 40;
 const PROBES_MAX: u8 = 5;
 const PROBE_MEMORY_MS: u64 = 10_000;
 
-/// The same for a host that has held as many waits before. A busy client may have been too slow for that probe.
-const LATE_QUIET_MS: u64 = 900;
+/// The same if the signs are weak. A pool may have one connection, and a full one may have had no queue at the last probe.
+const LATE_QUIET_MS: u64 = 200;
 
 /// A read that follows a nil this quickly comes from a caller that was queueing.
 const QUEUED_MS_MAX: u64 = 10;
@@ -76,10 +76,8 @@ impl PoolProbe {
         if self.released_ms.is_some_and(|released_ms| now_ms > released_ms + PROBE_MEMORY_MS) {
             *self = PoolProbe::default();
         }
-        if host.waiting < WAITING_MIN {
-            return QUIET_MS;
-        }
-        let quiet_ms = if host.has_held_as_many(now_ms) { LATE_QUIET_MS } else { QUIET_MS << self.probes };
+        let is_unlikely = host.waiting < WAITING_MIN || host.has_held_as_many(now_ms);
+        let quiet_ms = if is_unlikely { LATE_QUIET_MS } else { QUIET_MS } << self.probes;
         let left_ms = (host.latest_ms.max(self.released_ms.unwrap_or(0)) + quiet_ms).saturating_sub(now_ms);
         if left_ms == 0 {
             *self = PoolProbe { released_ms: Some(now_ms), probes: PROBES_MAX.min(self.probes + 1) };

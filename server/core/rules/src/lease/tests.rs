@@ -10,7 +10,8 @@ const BARE: LeaseRequest = LeaseRequest {
     wait_ms: 0,
     is_gradual: false,
     may_wait: true,
-    sharing: Sharing::Exclusive,
+    is_forwarded: false,
+    is_reread: false,
     rule_id: 1,
     by_token: false,
     stale: StaleUse { while_loading: false, if_error: false },
@@ -31,9 +32,12 @@ fn one_client_gets_the_lease_and_others_wait_or_get_nil() {
     assert_eq!(lease.request(2, 10, &BARE), Nil);
     let patient = LeaseRequest { wait_ms: 500, ..BARE };
     assert_eq!(lease.request(2, 10, &patient), Wait(500));
-    assert_eq!(lease.request(1, 10, &patient), Nil, "the loader itself may read again");
+    assert_eq!(
+        lease.request(1, 10, &LeaseRequest { is_reread: true, ..patient }),
+        Nil,
+        "the loader itself may read again"
+    );
     assert_eq!(lease.request(1, 20, &patient), Wait(500), "a pool has lent the connection to further callers");
-    assert_eq!(granted(&BARE).request(1, 10, &LeaseRequest { sharing: Sharing::Shared, ..patient }), Wait(500));
     assert_eq!(lease.request(1, 30, &LeaseRequest { stale: StaleUse::ALWAYS, ..patient }), Stale);
     assert_eq!(granted(&BARE).request(2, 900, &patient), Wait(100), "the lease ends before");
     assert_eq!(lease.write(120), Some(120));
@@ -50,7 +54,7 @@ fn readers_are_released_one_at_a_time_at_doubling_intervals() {
     }
     // Nobody waits for the key again until it is written or deleted.
     assert_eq!([lease.request(2, 10_000, &GRADUAL), lease.request(3, 10_000, &GRADUAL)], [Granted, Nil]);
-    assert!(lease.end(false) && !lease.end(false));
+    assert!(lease.end(None) && !lease.end(None));
     assert_eq!([lease.request(2, 11_000, &GRADUAL), lease.request(3, 11_000, &GRADUAL)], [Granted, Wait(60)]);
 }
 
@@ -84,12 +88,12 @@ fn a_wait_that_the_user_has_set_is_kept_until_four_loaders_have_set_nothing() {
 fn an_ended_lease_stays_while_a_write_may_be_outdated() {
     let mut filled = granted(&BARE);
     filled.forget_nils();
-    assert!(filled.end(false) && filled.is_obsolete(10));
+    assert!(filled.end(None) && filled.is_obsolete(10));
     let mut deleted = granted(&BARE);
-    assert!(deleted.end(true) && !deleted.is_obsolete(999) && deleted.is_obsolete(1000));
-    assert!(deleted.take_purge() && !deleted.take_purge() && !filled.take_purge());
+    assert!(deleted.end(Some(5)) && !deleted.is_obsolete(999) && deleted.is_obsolete(1000));
+    assert_eq!([deleted.take_purge(), deleted.take_purge(), filled.take_purge()], [Some(5), None, None]);
     let mut by_token = granted(&LeaseRequest { by_token: true, ..BARE });
-    assert!(by_token.end(true) && by_token.is_obsolete(0), "its value is refused");
+    assert!(by_token.end(Some(5)) && by_token.is_obsolete(0), "its value is refused");
 }
 
 #[test]

@@ -380,11 +380,11 @@ fn a_row_that_appears_after_a_miss_on_the_same_connection_is_cached_from_its_thi
     }
 }
 
-/// Lends eight connections to callers that each read a key, as a pool does. Returns how long it takes until a connection is free
+/// Lends `size` connections to callers that each read a key, as a pool does. Returns how long it takes until a connection is free
 /// although no caller is left, and how many have got nil.
-fn drain_pool(rule: &str, callers: usize, keys: usize) -> (u64, usize) {
+fn drain_pool(rule: &str, size: usize, callers: usize, keys: usize) -> (u64, usize) {
     let first = SharedConnection::new(rule);
-    let mut pool: Vec<_> = (1..8).map(|_| (SharedConnection::beside(first.other.connect()), false)).collect();
+    let mut pool: Vec<_> = (1..size).map(|_| (SharedConnection::beside(first.other.connect()), false)).collect();
     pool.insert(0, (first, false));
     let mut queue = (0..callers).map(|caller| format!("GET hot:{}", caller / 3 % keys));
     let mut nils = 0;
@@ -406,10 +406,12 @@ fn drain_pool(rule: &str, callers: usize, keys: usize) -> (u64, usize) {
 fn waiting_reads_do_not_keep_the_loader_from_its_pool() {
     for rule in ["lease on", "lease on lease-wait 4s"] {
         for keys in [1, 5] {
-            let (elapsed_ms, _) = drain_pool(rule, 100, keys);
+            let (elapsed_ms, _) = drain_pool(rule, 8, 100, keys);
             assert!(elapsed_ms <= 45, "{rule}, {keys} keys: {elapsed_ms} ms");
         }
-        assert_eq!(drain_pool(rule, 9, 1), (0, 2), "{rule}: a pool with room");
+        assert_eq!(drain_pool(rule, 8, 9, 1), (0, 2), "{rule}: a pool with room");
+        let (elapsed_ms, _) = drain_pool(rule, 1, 5, 1);
+        assert!(elapsed_ms <= 400, "{rule}, one connection: {elapsed_ms} ms");
     }
 }
 
@@ -426,6 +428,68 @@ fn the_second_read_waits_once_it_is_known_to_come_from_another_caller() {
         lent.check(&["GET hot:2"], "$-1");
         lent.check(&["GET hot:2"], expected);
     }
+}
+
+/// dogpile.cache reads, takes a lock in its process, and reads again.
+#[test]
+fn a_client_that_reads_twice_loads_once_after_each_deletion() {
+    let mut first = SharedConnection::new("lease on");
+    let mut waiter = SharedConnection::beside(first.other.connect());
+    for _ in 0..3 {
+        first.other.run("DEL hot:1");
+        for _ in 0..2 {
+            first.check(&["GET hot:1"], "$-1");
+        }
+        waiter.check(&["GET hot:1"], "");
+        first.check(&["SET hot:1 v"], "+OK");
+        assert_eq!(waiter.sent(), "$1 v");
+    }
+}
+
+#[test]
+fn no_old_value_stays_whether_a_second_read_is_the_same_load_or_another() {
+    for (before, writes) in [(None, 1), (None, 2), (Some("SET hot:1 old"), 1)] {
+        let mut twice = SharedConnection::new("lease on");
+        for _ in 0..2 {
+            twice.check(&["GET hot:1"], "$-1");
+        }
+        if let Some(write) = before {
+            twice.check(&[write], "+OK");
+        }
+        twice.other.run("DEL hot:1");
+        for _ in 0..writes {
+            twice.check(&["SET hot:1 old", "EXISTS hot:1"], "+OK :0");
+        }
+        twice.check(&["GET hot:1"], "$-1");
+        twice.check(&["SET hot:1 new", "GET hot:1"], "+OK $3 new");
+    }
+}
+
+/// Callers that merge their loads within the process all get nil, and only one writes.
+#[test]
+fn a_load_that_was_overtaken_long_before_a_purge_owes_no_write() {
+    for (before_ms, after_ms, exists) in [(1100, 0, 1), (900, 5000, 0)] {
+        let mut merged = SharedConnection::new("lease on");
+        merged.check(&["GET hot:1", "GET hot:1", "GET hot:1", "PING"], "$-1 $-1 $-1 +PONG");
+        merged.check(&["SET hot:1 v"], "+OK");
+        let engine = merged.other.node.clone();
+        for (pause_ms, command) in [(before_ms, "DEL hot:1"), (after_ms, "PING")] {
+            merged.pass(pause_ms);
+            engine.key_watchers.remove_ended_leases(&engine.store, engine.clock.steady_ms());
+            merged.other.run(command);
+        }
+        merged.check(&["GET hot:1"], "$-1");
+        merged.check(&["SET hot:1 w", "EXISTS hot:1"], &format!("+OK :{exists}"));
+    }
+}
+
+#[test]
+fn a_released_client_that_reads_twice_waits_once() {
+    let mut late = SharedConnection::new("lease on");
+    late.other.check("GET hot:1", "$-1");
+    late.check(&["GET hot:1"], "");
+    assert_eq!(late.pass(60), "$-1");
+    late.check(&["GET hot:1"], "$-1");
 }
 
 #[test]

@@ -51,6 +51,19 @@ pub enum MissReader {
     Mget,
 }
 
+/// What a nil may lead to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NilKind {
+    Load,
+    /// Its command takes no lease. A read with a lease that follows on the connection is the same load.
+    Look,
+    /// The read could not wait for the running load. One that follows on the connection still may.
+    CutShort,
+    /// The connection's second nil. Its caller may have checked again, or a pool has lent the connection to another. So both
+    /// nils owe a write after a purge, and otherwise one write ends them.
+    Reread,
+}
+
 /// A read that has found no value.
 #[derive(Clone, Copy, Debug)]
 pub struct OpenLoad {
@@ -60,8 +73,7 @@ pub struct OpenLoad {
     pub since_ms: u64,
     /// Its place in the order of leases and invalidations, if it has one.
     pub token: Option<u64>,
-    /// Whether its command takes no lease. A read with a lease that follows on the connection is the same load.
-    pub is_look: bool,
+    pub kind: NilKind,
     /// How many reads it stands for.
     count: u32,
     /// Whether it began after the last purge, and no discarded write may have been its own.
@@ -70,7 +82,12 @@ pub struct OpenLoad {
 
 impl OpenLoad {
     pub fn new(client: u64, since_ms: u64) -> OpenLoad {
-        OpenLoad { client, since_ms, token: None, is_look: false, count: 1, is_trusted: true }
+        OpenLoad { client, since_ms, token: None, kind: NilKind::Load, count: 1, is_trusted: true }
+    }
+
+    /// Whether it will probably bring a value that stays.
+    fn is_promising(&self) -> bool {
+        self.is_trusted && self.kind != NilKind::Look
     }
 }
 
@@ -137,8 +154,8 @@ pub struct OpenMiss {
     rule: MissRule,
     /// Oldest first.
     loads: Vec<OpenLoad>,
-    /// Loads that count as ended, and whose connections may still write: another connection's write was taken for theirs, or
-    /// theirs was discarded. Oldest first.
+    /// Loads that count as ended, and whose connections may still write: another write was taken for theirs or has long
+    /// overtaken them, or theirs was discarded. Oldest first.
     ended: Vec<OpenLoad>,
     doubt: Option<Doubt>,
     pub(crate) round: MissRound,
@@ -161,22 +178,28 @@ impl OpenMiss {
         }
         self.rule = rule;
         self.forget_ended(now_ms);
+        self.end_overtaken(now_ms);
         if self.round.writes > 0 || self.round.misses == 0 || !self.is_recent(self.round.first_miss_ms, now_ms) {
             self.round = MissRound { first_miss_ms: now_ms, ..MissRound::default() };
         }
         self.round.misses += 1;
         self.ended.retain(|ended| ended.client != load.client);
-        if !load.is_look {
-            self.loads.retain(|look| !(look.is_look && look.is_trusted && look.client == load.client));
-            self.round.has_reread |=
-                self.loads.iter().any(|earlier| earlier.is_trusted && earlier.client == load.client);
+        if load.kind != NilKind::Look {
+            self.loads.retain(|look| !(look.kind == NilKind::Look && look.is_trusted && look.client == load.client));
+            let earlier = self.newest(|earlier| earlier.is_trusted && earlier.client == load.client);
+            self.round.has_reread |= earlier.is_some();
+            if let (Some(at), NilKind::Reread) = (earlier, load.kind) {
+                self.loads[at].kind = NilKind::Reread;
+                self.loads[at].count += 1;
+                return;
+            }
         }
         if self.loads.len() >= if self.has_rule() { RULED_LOADS_MAX } else { UNRULED_LOADS_MAX } {
             let oldest = self.loads.remove(0);
             let next = &mut self.loads[0];
             next.count = next.count.saturating_add(oldest.count);
             next.client = 0;
-            next.is_look = false;
+            next.kind = NilKind::Load;
             next.token = if oldest.is_trusted { oldest.token } else { next.token };
         }
         self.loads.push(load);
@@ -198,10 +221,11 @@ impl OpenMiss {
         let at = own.or_else(unknown).or_else(|| self.newest(|_| true));
         self.ended.retain(|ended| ended.client != client);
         if let Some(at) = at {
-            if own.is_none() {
-                self.keep_ended(self.loads[at]);
+            if own.is_none() || self.loads[at].kind == NilKind::Reread {
+                self.end(at);
+            } else {
+                self.close(at);
             }
-            self.close(at);
         }
         if self.round.writes == 0 {
             self.round.took_ms = now_ms.saturating_sub(self.round.first_miss_ms);
@@ -216,6 +240,17 @@ impl OpenMiss {
     /// How long the first of the latest loads took, if its connection has brought the write.
     pub fn first_load_ms(&self) -> Option<u64> {
         self.round.own_ms
+    }
+
+    /// Ends the loads that another's write had overtaken long before this time. Their callers have most likely read the key again,
+    /// or got the value within their process.
+    pub fn end_overtaken(&mut self, at_ms: u64) {
+        if !self.round.expects_writes(at_ms) {
+            while let Some(at) = self.newest(|load| load.is_trusted) {
+                self.loads[at].count = 1;
+                self.end(at);
+            }
+        }
     }
 
     /// The key was purged, so the open loads may have read an old value.
@@ -250,9 +285,10 @@ impl OpenMiss {
         let own = self.loads.iter().position(|load| !load.is_trusted && Some(load.client) == client);
         if let Some(at) = own.or_else(|| self.loads.iter().position(|load| !load.is_trusted)) {
             if is_certain {
-                self.keep_ended(self.loads[at]);
+                self.end(at);
+            } else {
+                self.close(at);
             }
-            self.close(at);
         }
         let distrusted = if is_certain { 0 } else { self.distrust_all() };
         if let Some(doubt) = &mut self.doubt {
@@ -296,7 +332,14 @@ impl OpenMiss {
         doubt.owed_writes > 0 || is_young && self.open_loads(now_ms).any(|load| !load.is_trusted)
     }
 
-    fn keep_ended(&mut self, load: OpenLoad) {
+    /// Closes a load whose connection may still write.
+    fn end(&mut self, at: usize) {
+        let load = self.loads[at];
+        if load.kind == NilKind::Reread {
+            self.loads.remove(at);
+        } else {
+            self.close(at);
+        }
         if self.has_rule() && load.client != 0 {
             if self.ended.len() == ENDED_LOADS_MAX {
                 self.ended.remove(0);
@@ -307,7 +350,7 @@ impl OpenMiss {
 
     /// Whether readers have a reason to wait: a trusted load is open, or the next one would not be trusted yet.
     pub fn is_worth_waiting(&self, now_ms: u64) -> bool {
-        self.open_loads(now_ms).any(|load| load.is_trusted && !load.is_look)
+        self.open_loads(now_ms).any(OpenLoad::is_promising)
             || self.doubt.as_ref().is_some_and(|doubt| doubt.has_grown && self.is_write_owed(doubt, now_ms))
     }
 
@@ -315,7 +358,7 @@ impl OpenMiss {
     pub fn is_superseded(&self, client: u64, now_ms: u64) -> bool {
         self.is_in_doubt(now_ms)
             && self.trust_in(Some(client), now_ms) == Some(false)
-            && self.open_loads(now_ms).any(|load| load.is_trusted && !load.is_look)
+            && self.open_loads(now_ms).any(OpenLoad::is_promising)
     }
 
     /// Whether a write would answer a miss.
@@ -331,6 +374,17 @@ impl OpenMiss {
     pub fn awaits_last_write_after_reread(&self, now_ms: u64) -> bool {
         let round = &self.round;
         round.has_reread && round.writes > 0 && round.writes + 1 == round.misses && round.expects_writes(now_ms)
+    }
+
+    /// How often it has been a connection's turn to load since the last write or purge.
+    pub fn turns_of(&self, client: u64, now_ms: u64) -> u32 {
+        let mut turns = 0;
+        for load in self.open_loads(now_ms).filter(|load| load.client == client && load.is_promising()) {
+            if load.kind != NilKind::CutShort && self.round.writes == 0 && load.since_ms >= self.round.first_miss_ms {
+                turns += load.count;
+            }
+        }
+        turns
     }
 
     pub fn has_load_of(&self, client: u64, now_ms: u64) -> bool {
