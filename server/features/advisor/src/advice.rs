@@ -11,6 +11,9 @@ use std::collections::BTreeMap;
 
 const FINDINGS_MAX: usize = 20;
 
+/// Visitors rarely arrive close enough together to repeat a load this quick.
+const QUICK_LOAD_MS: u64 = 100;
+
 /// Fewer versions of a prefix may be in use side by side.
 const VERSIONS_MIN: usize = 3;
 
@@ -31,9 +34,10 @@ pub fn of(evidence: &Evidence) -> Advice {
     let groups = groups::of(evidence);
     let mut findings = Vec::new();
     let mut notes = Vec::new();
+    let waited_ms = evidence.rules.values().map(|rule| rule.count("wait_ms")).fold(0, u64::saturating_add);
     for group in &groups {
         findings.extend(group.evicted_queues());
-        let (found, skipped) = judge(group);
+        let (found, skipped) = judge(group, waited_ms);
         findings.extend(found);
         notes.extend(skipped.map(|text| Note { kind: "skipped", prefix: group.prefix.clone(), text }));
     }
@@ -60,9 +64,18 @@ pub fn of(evidence: &Evidence) -> Advice {
     Advice { findings: with_exceptions(findings, &groups, evidence), notes }
 }
 
-/// The findings about the loads of a group, and the reason if some were left out.
-fn judge(group: &Group<'_>) -> (Vec<Finding>, Option<String>) {
+/// The findings about the loads of a group, and the reason if some were left out. Leases have held readers for `waited_ms`.
+fn judge(group: &Group<'_>, waited_ms: u64) -> (Vec<Finding>, Option<String>) {
     let mut found: Vec<Finding> = group.stampede().into_iter().collect();
+    let mut skipped = None;
+    if !found.is_empty() && is_wake_of_leases(group, waited_ms) {
+        found.clear();
+        skipped = Some(format!(
+            "{} quick loads repeated another, and took {} ms in all. Readers that a lease has held arrive together at their \
+             next key.",
+            group.counts.duplicates, group.counts.wasted_ms
+        ));
+    }
     found.extend(group.stale_writes());
     found.extend(group.past_avalanche().or_else(|| group.coming_avalanche()));
     let unfilled: Vec<Finding> = group.repeated_misses().into_iter().chain(group.new_misses()).collect();
@@ -83,8 +96,16 @@ fn judge(group: &Group<'_>) -> (Vec<Finding>, Option<String>) {
         Some(framework) => {
             (found, Some(format!("misses that no write follows. No marker for missing rows suits {}.", framework.name)))
         }
-        None => (found.into_iter().chain(unfilled).collect(), None),
+        None => (found.into_iter().chain(unfilled).collect(), skipped),
     }
+}
+
+/// Whether a group's duplicate loads are quick, and cost little beside those that leases have spared.
+fn is_wake_of_leases(group: &Group<'_>, waited_ms: u64) -> bool {
+    let counts = &group.counts;
+    counts.wasted_ms > 0
+        && counts.wasted_ms / counts.duplicates.max(1) < QUICK_LOAD_MS
+        && counts.wasted_ms < waited_ms / 10
 }
 
 /// Notes the keys that have a stampede in each version of their prefix. No rule can cover the next version.

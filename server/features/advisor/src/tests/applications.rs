@@ -206,3 +206,17 @@ fn stampedes_in_each_version_of_a_prefix_are_named() {
     }
     assert_eq!((site.advice().len(), site.notes()), (0, vec!["skipped :2:product:".to_owned()]));
 }
+
+#[test]
+fn a_small_stampede_in_the_wake_of_a_lease_is_only_noted() {
+    let mut site = Application::new();
+    site.run(0, "CACHE.RULE SET page: lease on");
+    for _ in 0..3 {
+        site.load(0..10, "GET paths:1", 20, "SET paths:1 v PX 100");
+        site.pass(1000);
+    }
+    for (waited_ms, findings, notes) in [(1000, 1, 0), (20_000, 0, 1)] {
+        site.clients[0].node.rules.with_rule(b"page:", |rule| rule.counts.record_wait(waited_ms));
+        assert_eq!((site.advice().len(), site.notes().len()), (findings, notes));
+    }
+}
