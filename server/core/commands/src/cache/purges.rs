@@ -5,6 +5,7 @@
 
 use super::write::{WrittenValue, with_lease};
 use super::{Ctx, EventClass};
+use larder_base::hash::ProcessHasher;
 use larder_base::number::{Digits, parse_i64};
 use larder_engine::session::LastFill;
 use larder_operations::key_events::EmitEvents;
@@ -12,6 +13,7 @@ use larder_operations::loads;
 use larder_operations::recording::Replicate;
 use larder_rules::{LoadLease, Rule, frameworks};
 use larder_store::{Key, MissRule, NewValue, NilKind, OpenLoad};
+use std::hash::BuildHasher;
 
 /// For how long after an outdated write those of unread keys may belong to that load.
 const FURTHER_WRITES_MS: u64 = 1000;
@@ -158,7 +160,8 @@ fn count_if_outdated(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, value: &[u8]) 
         rule.counts.pooled_fills.note(steady_ms);
     }
     let client = (is_direct && !rule.counts.pooled_fills.is_recent(steady_ms)).then_some(id);
-    let is_outdated = miss.is_outdated(client, now_ms);
+    let is_outdated =
+        miss.is_outdated(client, now_ms) && !miss.is_confirmed(client, ProcessHasher.hash_one(value), now_ms);
     if is_outdated {
         miss.discard(client, now_ms);
         if !frameworks::is_written_unread(key.bytes) {

@@ -13,6 +13,9 @@
 //! Each outdated load owes one write. A write of the last kind may as well have been B's. So B's load is no longer trusted, and
 //! owes a write too. That debt grows only once, because a load that finds no row never writes, and its key would stay empty. While
 //! the outdated loads are young, and for a limited number of writes, every untrusted load is waited for.
+//!
+//! On a busy key, loads keep overlapping. But a value that comes more often than there are outdated loads has been loaded since
+//! the purge, and stays.
 
 use super::LOAD_MS_MAX;
 
@@ -136,13 +139,19 @@ pub(crate) struct MissRound {
     pub counted_ms: u64,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Doubt {
     /// When the last of the outdated loads began.
     since_ms: u64,
     owed_writes: u32,
     has_grown: bool,
     discards: u32,
+    /// The number of loads from before the purge, and whether one has begun since.
+    outdated_loads: u64,
+    has_later_load: bool,
+    /// The hash of the latest doubted value, and how often it has come in a row.
+    value_hash: u64,
+    value_count: u64,
 }
 
 /// An integer that was discarded, with its expiry as Unix time in milliseconds.
@@ -183,6 +192,9 @@ impl OpenMiss {
             self.round = MissRound { first_miss_ms: now_ms, ..MissRound::default() };
         }
         self.round.misses += 1;
+        if let Some(doubt) = &mut self.doubt {
+            doubt.has_later_load = true;
+        }
         self.ended.retain(|ended| ended.client != load.client);
         if load.kind != NilKind::Look {
             self.loads.retain(|look| !(look.kind == NilKind::Look && look.is_trusted && look.client == load.client));
@@ -260,10 +272,28 @@ impl OpenMiss {
         for ended in &mut self.ended {
             ended.is_trusted = false;
         }
+        if let Some(doubt) = &mut self.doubt {
+            doubt.has_later_load = false;
+            doubt.value_count = 0;
+        }
         let Some(since_ms) = self.loads.iter().map(|load| load.since_ms).max() else { return };
         let owed_before = self.doubt.as_ref().map_or(0, |doubt| doubt.owed_writes);
         let owed_writes = (owed_before + self.distrust_all()).min(2 * OWED_WRITES_MAX);
-        self.doubt = Some(Doubt { since_ms, owed_writes, has_grown: false, discards: 0 });
+        let outdated_loads = self.loads.iter().chain(&self.ended).map(|load| u64::from(load.count)).sum();
+        self.doubt = Some(Doubt { since_ms, owed_writes, outdated_loads, ..Doubt::default() });
+    }
+
+    /// Counts a value that [`OpenMiss::is_outdated`] although its connection does not tell. Returns whether the outdated loads are
+    /// too few to have brought it so often.
+    pub fn is_confirmed(&mut self, client: Option<u64>, value_hash: u64, now_ms: u64) -> bool {
+        let is_certain = self.trust_in(client, now_ms).is_some();
+        let Some(doubt) = &mut self.doubt else { return false };
+        if is_certain || !doubt.has_later_load {
+            return false;
+        }
+        doubt.value_count = if doubt.value_hash == value_hash { doubt.value_count + 1 } else { 1 };
+        doubt.value_hash = value_hash;
+        doubt.value_count > doubt.outdated_loads
     }
 
     /// Whether a value that is written now may have been loaded before a purge. `client` is `None` if the connection does

@@ -108,6 +108,19 @@ fn an_old_value_is_never_served_in_whichever_order_the_writes_come() {
 }
 
 #[test]
+fn a_value_stays_that_comes_more_often_than_there_are_outdated_loads() {
+    let mut test = RuleTest::new("lease on lease-wait 0s");
+    let mut writer = test.client.connect();
+    test.client.call_all(&["GET hot:1"; 2]);
+    writer.check("DEL hot:1", ":0");
+    test.client.call_all(&["GET hot:1"; 6]);
+    for (value, exists) in [("old", 0), ("old", 0), ("new", 0), ("new", 0), ("new", 1), ("new", 1), ("other", 0)] {
+        writer.check(&format!("SET hot:1 {value}"), "+OK");
+        writer.check("EXISTS hot:1", &format!(":{exists}"));
+    }
+}
+
+#[test]
 fn the_connections_of_a_pool_prove_nothing() {
     let mut test = RuleTest::new(RULE);
     let mut other = test.client.connect();
