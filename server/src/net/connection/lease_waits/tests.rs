@@ -367,16 +367,18 @@ fn the_first_interval_follows_the_last_load_of_the_key() {
     }
 }
 
-/// The first write may as well come from the load before the deletion.
+/// The first write may as well come from the load before the deletion, and so may the second if it differs.
 #[test]
-fn a_row_that_appears_after_a_miss_on_the_same_connection_is_cached_from_its_third_load_on() {
-    let mut shared = SharedConnection::new("lease on");
-    shared.check(&["GET hot:1"], "$-1");
-    shared.pass(1000);
-    shared.check(&["DEL hot:1"], ":0");
-    for exists in [0, 0, 1] {
+fn a_row_that_appears_after_a_miss_on_the_same_connection_is_cached_by_its_third_load() {
+    for loads in [&[("a", 0), ("b", 0), ("c", 1)][..], &[("v", 0), ("v", 1)]] {
+        let mut shared = SharedConnection::new("lease on");
         shared.check(&["GET hot:1"], "$-1");
-        shared.check(&["SET hot:1 v EX 60", "EXISTS hot:1"], &format!("+OK :{exists}"));
+        shared.pass(1000);
+        shared.check(&["DEL hot:1"], ":0");
+        for (value, exists) in loads {
+            shared.check(&["GET hot:1"], "$-1");
+            shared.check(&[&format!("SET hot:1 {value} EX 60"), "EXISTS hot:1"], &format!("+OK :{exists}"));
+        }
     }
 }
 
