@@ -3,6 +3,7 @@
 use larder_engine::blocking::BlockedOn;
 use larder_engine::{Engine, key_watchers};
 use larder_rules::Rule;
+use larder_store::Key;
 
 /// Ends the load of a key. The next client that waits to load a key of the same rule gets its lease.
 pub fn end(engine: &Engine, key: &[u8], token: u64) {
@@ -19,6 +20,13 @@ pub fn outdate(engine: &Engine, prefix: &[u8], concerns: impl Fn(usize, &[u8]) -
     note_purge(engine, prefix);
     for (key, token) in engine.key_watchers.revoke_leases(concerns) {
         end(engine, &key, token);
+    }
+}
+
+/// Outdates the running loads of one key in a physical database, and keeps its value. The caller holds the stripe.
+pub fn outdate_key(engine: &Engine, db: usize, key: Key<'_>) {
+    if let Some(token) = engine.key_watchers.revoke_lease(key.place.stripe(), db, key.bytes) {
+        end(engine, key.bytes, token);
     }
 }
 

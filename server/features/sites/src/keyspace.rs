@@ -143,6 +143,9 @@ pub trait LockedKey {
     /// Removes the value, even a stale one, and ends the lease.
     fn remove(&mut self);
 
+    /// Ends the lease as [`LockedKey::remove`] does, and keeps the value.
+    fn outdate_loads(&mut self);
+
     /// Lets the value be served stale, for `stale_ms` if it has no TTL.
     fn make_stale(&mut self, stale_ms: u64);
 

@@ -83,7 +83,8 @@ pub enum Change<'a> {
         key: KeyName<'a>,
         bound: Version,
     },
-    /// Removes a key under `sites invalidate`.
+    /// Removes a key under `sites invalidate`. Under `sites replicate`, it has no stamp and only outdates the key's loads.
+    /// Earlier versions ignore that.
     Invalidate {
         key: KeyName<'a>,
         slot: u16,

@@ -199,7 +199,7 @@ impl<'a, K: Keyspace> Receiver<'a, K> {
             Change::History { .. } => {}
             Change::Group { tombstone, is_relayed } => self.delete_group(&tombstone, is_relayed),
             Change::Invalidate { key, slot, stamp } => {
-                self.lock(key, SiteMode::Invalidate).into_iter().for_each(|mut locked| locked.remove());
+                self.invalidate(key);
                 self.raise_watermarks(slot..slot.saturating_add(1), stamp);
             }
             Change::InvalidateGroup { group, stale_ms, slots, stamp } => {
@@ -235,6 +235,16 @@ impl<'a, K: Keyspace> Receiver<'a, K> {
             Some(change @ (Change::Put { .. } | Change::PutInContext { .. })) => self.apply(change).map(drop),
             Some(_) => Err(Malformed),
             None => Ok(()),
+        }
+    }
+
+    fn invalidate(&self, key: KeyName<'_>) {
+        let Some(rule) = self.keys.rule(key) else { return };
+        let Some(mut locked) = self.keys.lock(key, |slot| self.serves(slot)) else { return };
+        if rule.mode == SiteMode::Replicate {
+            locked.outdate_loads();
+        } else {
+            locked.remove();
         }
     }
 

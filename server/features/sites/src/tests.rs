@@ -42,6 +42,21 @@ fn no_change_of_a_ttl_undoes_a_deletion() {
 }
 
 #[test]
+fn a_deletion_before_a_write_outdates_loads_once_and_leaves_no_gap() {
+    let mut world = logged_in(3, 1 << 20);
+    world.nodes[&EAST].delete(KEY);
+    world.nodes[&EAST].set(KEY, 2, false, HOUR_MS);
+    world.settle();
+    assert_eq!(world.values(KEY), [Some(2); 3]);
+    assert!(world.nodes[&EAST].outdated.borrow().is_empty());
+    for site in [1, 2] {
+        let node = world.owner(site, KEY);
+        assert_eq!(*node.outdated.borrow(), [KEY]);
+        assert!(!node.stream.borrow().iter().any(|record| matches!(record, node::Record::Key(_, None))));
+    }
+}
+
+#[test]
 fn a_session_that_was_extended_in_one_site_returns_to_the_other() {
     let mut world = logged_in(2, 1 << 20);
     world.isolate(0);

@@ -207,8 +207,8 @@ fn an_overflowing_queue_costs_only_the_keys_of_changed_slots() {
     west.check("MGET product:{a}0 product:{b}", r#"[nil, "loaded"]"#);
 }
 
-#[test]
-fn a_deletion_in_another_site_outdates_a_load() {
+/// Runs a deletion and a write in the west while the east loads their key.
+fn check_outdated_load(is_partitioned: bool) {
     let sites = TwoSites::start(&[]);
     let [mut east, mut west] = sites.clients();
     for prefix in ["product:", "session:"] {
@@ -216,10 +216,13 @@ fn a_deletion_in_another_site_outdates_a_load() {
             client.check(&format!("CACHE.RULE SET {prefix} lease on lease-time 1h"), "OK");
         }
         east.check(&format!("GET {prefix}1"), "nil");
+        if is_partitioned {
+            sites.partition();
+        }
         west.check(&format!("DEL {prefix}1"), "0");
         west.check(&format!("GET {prefix}1"), "nil");
         west.check(&format!("SET {prefix}1 new"), "OK");
-        sites.settle();
+        sites.heal();
         east.check(&format!("SET {prefix}1 old"), "OK");
         sites.settle();
         assert_ne!(west.text(&format!("GET {prefix}1")), "old", "{prefix}");
@@ -228,4 +231,49 @@ fn a_deletion_in_another_site_outdates_a_load() {
         sites.settle();
         east.check(&format!("GET {prefix}1"), "new");
     }
+}
+
+#[test]
+fn a_deletion_in_another_site_outdates_a_load() {
+    check_outdated_load(false);
+}
+
+#[test]
+fn a_deletion_outdates_a_load_although_a_later_value_crosses_in_its_place() {
+    check_outdated_load(true);
+}
+
+#[test]
+fn a_deletion_that_loses_against_a_write_still_outdates_other_loads() {
+    let sites = TwoSites::start(&[]);
+    sites.set_session_rule("lease on lease-time 1h lease-wait 1ms");
+    let [mut east, mut west] = sites.clients();
+    let mut slow = sites.nodes.client(EAST);
+    slow.check("GET session:1", "nil");
+    sites.partition();
+    west.check("DEL session:1", "0");
+    let mut quick = sites.nodes.client(EAST);
+    quick.check("GET session:1", "nil");
+    // Stamps of one millisecond are in any order.
+    std::thread::sleep(std::time::Duration::from_millis(5));
+    quick.check("SET session:1 new", "OK");
+    sites.heal();
+    east.check("GET session:1", "new");
+    slow.check("SET session:1 old", "OK");
+    assert_ne!(east.text("GET session:1"), "old");
+}
+
+#[test]
+fn a_fill_in_another_site_outdates_no_load() {
+    let sites = TwoSites::start(&[]);
+    sites.set_session_rule("lease on lease-time 1h");
+    let [mut east, mut west] = sites.clients();
+    east.check("GET session:1", "nil");
+    west.check("GET session:1", "nil");
+    west.check("SET session:1 first", "OK");
+    sites.settle();
+    east.check("SET session:1 second", "OK");
+    sites.settle();
+    east.check("GET session:1", "second");
+    west.check("GET session:1", "second");
 }

@@ -50,9 +50,7 @@ pub(super) fn apply(cx: &mut Ctx<'_>, key: Key<'_>, tags: &[&[u8]]) -> Option<u6
 
 /// Lets the next reader load the key, without outdating any load.
 fn end_lease(cx: &Ctx<'_>, key: Key<'_>) {
-    if let Some(token) = cx.engine.key_watchers.revoke_lease(key.place.stripe(), cx.store.db(), key.bytes) {
-        loads::end(cx.engine, key.bytes, token);
-    }
+    loads::outdate_key(cx.engine, cx.store.db(), key);
     with_lease(cx, key, |lease, _| lease.take_purge());
 }
 

@@ -379,9 +379,7 @@ fn remove(cx: &mut Ctx<'_>, key: Key<'_>) -> bool {
 /// Makes a value stale, with another TTL if there is one.
 fn invalidate(cx: &mut Ctx<'_>, key: Key<'_>, ttl: Option<i32>) -> &'static str {
     // A load that is under way may have read the origin before its change.
-    if let Some(token) = cx.engine.key_watchers.revoke_lease(key.place.stripe(), cx.store.db(), key.bytes) {
-        loads::end(cx.engine, key.bytes, token);
-    }
+    loads::outdate_key(cx.engine, cx.store.db(), key);
     if cx.store.peek(key).is_none() {
         return if cx.store.stale_entry(key).is_some() { "HD" } else { "NF" };
     }

@@ -28,9 +28,8 @@ pub fn reload_if_cached(cx: &mut Ctx<'_>, key: Key<'_>) -> Option<u64> {
 /// a value and an origin.
 pub fn prepare_reload(cx: &mut Ctx<'_>, key: Key<'_>) -> bool {
     let is_cached = source_of(cx, key).is_some() && cx.store.peek(key).is_some();
-    if is_cached && let Some(token) = cx.engine.key_watchers.revoke_lease(key.place.stripe(), cx.store.db(), key.bytes)
-    {
-        larder_operations::loads::end(cx.engine, key.bytes, token);
+    if is_cached {
+        larder_operations::loads::outdate_key(cx.engine, cx.store.db(), key);
     }
     is_cached
 }

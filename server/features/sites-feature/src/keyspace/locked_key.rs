@@ -14,9 +14,9 @@ use larder_engine::row::KeyOperation;
 use larder_engine::session::WriteCause;
 use larder_engine::value_view::{ValueBuffer, value_bytes};
 use larder_engine::write::Write;
-use larder_operations::key_events;
 use larder_operations::recording::{self, record_version};
 use larder_operations::writes::OwnWrite;
+use larder_operations::{key_events, loads};
 use larder_persist::rdb::file_write::{TAG_LEN_MAX, TAGS_MAX};
 use larder_persist::rdb::{self, RdbLimits, RdbValue, RdbVersion};
 use larder_sites::{KeyState, LockedKey, Metadata, Value};
@@ -334,6 +334,12 @@ impl LockedKey for SiteKey<'_> {
             if is_recorded {
                 record_also(&[b"DEL", self.key.bytes]);
             }
+        }
+    }
+
+    fn outdate_loads(&mut self) {
+        if !self.is_local {
+            loads::outdate_key(self.all.engine, self.db, self.key);
         }
     }
 

@@ -6,6 +6,7 @@ use crate::keyspace::{Keyspace, LockedKey};
 use crate::messages::{Change, GroupTarget, ranges, runs};
 use crate::metadata::{Metadata, Tombstone};
 use crate::site::Site;
+use larder_base::stamp::Stamp;
 use std::sync::atomic::Ordering::Relaxed;
 
 impl Link {
@@ -54,9 +55,12 @@ impl Link {
                 let Some(state) = keys.lock(tombstone.key, |slot| self.shares(slot)).map(|it| it.state()) else {
                     return;
                 };
-                // A later value takes its place, so that readers find no gap between the two.
-                if state.is_none_or(|state| state.version.is_fragment() || state.version < tombstone.bound) {
+                let Tombstone { key, slot, kind, bound } = *tombstone;
+                if state.is_none_or(|state| state.version.is_fragment() || state.version < bound) {
                     self.add_tombstone(site, *tombstone, batch);
+                } else if kind.is_deletion && bound.site() == site.number && self.fits(site, key.name.len()) {
+                    // A later value takes its place, so that readers find no gap between the two. Loads are still outdated.
+                    batch.add(&Change::Invalidate { key, slot, stamp: Stamp::NONE });
                 }
             }
             Change::History { .. } if !self.is_to_earlier_version() => batch.add(change),

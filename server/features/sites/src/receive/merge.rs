@@ -47,6 +47,8 @@ impl Site {
         let metadata = self.bury(tombstone, if removes || theirs.kind.is_binding { !(1 << from) } else { 0 });
         if removes || locked.state().is_none() && metadata.is_some() {
             locked.remove();
+        } else if theirs.kind.is_deletion && metadata.is_some() {
+            locked.outdate_loads();
         }
         self.dropped.fetch_add(u64::from(removes && is_of_filter), Relaxed);
         metadata.iter().for_each(|metadata| locked.record(metadata));

@@ -63,6 +63,8 @@ pub struct Node {
     /// The length of the stream that the replica has.
     pub replicated: Cell<usize>,
     pub is_full: Cell<bool>,
+    /// The keys whose loads were outdated while their values stayed.
+    pub outdated: RefCell<Vec<Vec<u8>>>,
 }
 
 fn key(name: &[u8]) -> KeyName<'_> {
@@ -71,8 +73,8 @@ fn key(name: &[u8]) -> KeyName<'_> {
 
 impl Node {
     pub fn new(site: Site, now_ms: u64) -> Node {
-        let (links, slots, keys, stream, replicated, is_full) = Default::default();
-        Node { site, links, slots, now_ms: now_ms.into(), keys, stream, replicated, is_full }
+        let (links, slots, keys, stream, replicated, is_full, outdated) = Default::default();
+        Node { site, links, slots, now_ms: now_ms.into(), keys, stream, replicated, is_full, outdated }
     }
 
     pub fn serve(&self) {
@@ -346,6 +348,10 @@ impl LockedKey for NodeKey<'_> {
 
     fn remove(&mut self) {
         self.node.put(self.name, None);
+    }
+
+    fn outdate_loads(&mut self) {
+        self.node.outdated.borrow_mut().push(self.name.to_vec());
     }
 
     fn make_stale(&mut self, _: u64) {
