@@ -6,6 +6,7 @@
 pub mod entry_state;
 mod freshness;
 mod guard;
+mod habits;
 mod hot_copies;
 mod invalidation;
 mod lease_commands;

@@ -91,7 +91,7 @@ pub struct BlockedCommand {
     /// Whether the reply must wait until the data in it is durable.
     pub needs_quorum: bool,
     /// Whether several callers use its connection.
-    pub is_shared: bool,
+    pub is_shared: AtomicBool,
     /// When the wait began and when it ends, in `Clock::steady_ms`. `None` waits forever.
     pub since_ms: u64,
     pub until_ms: Option<u64>,

@@ -12,7 +12,7 @@ use crate::endpoint::Endpoint;
 use crate::stats::Counter;
 use crate::tls::ClientTls;
 use larder_request::error_reply::ErrorReply;
-use larder_rules::lease::PoolProbe;
+use larder_rules::lease::{LoadHabits, PoolProbe};
 pub use monitors::Monitors;
 use parking_lot::Mutex;
 pub use remote_wait::RemoteWait;
@@ -104,6 +104,7 @@ pub struct Client {
     /// Whether it counts among the waiting connections of its host.
     pub awaits_lease: AtomicBool,
     pub pool_probe: Mutex<PoolProbe>,
+    pub load_habits: Mutex<LoadHabits>,
     /// Whether it still has to authenticate.
     pub awaits_login: AtomicBool,
     pub tls: ClientTls,
@@ -255,6 +256,7 @@ impl Client {
             awaited_holder: AtomicU64::new(0),
             awaits_lease: AtomicBool::new(false),
             pool_probe: Mutex::default(),
+            load_habits: Mutex::default(),
             awaits_login: AtomicBool::new(false),
             tls: ClientTls::default(),
             remote_wait: Mutex::default(),

@@ -321,6 +321,13 @@ impl KeyWatchers {
             && part.waiting.get(&(db, key.into())).is_some_and(|queue| !queue.of(blocked_on).is_empty())
     }
 
+    /// Whether a client other than this one waits for the value of a key.
+    pub fn has_other_readers(&self, stripe: usize, db: usize, key: &[u8], client: u64) -> bool {
+        let part = self.parts[stripe].lock();
+        let queues = part.waiting.get(&(db, key.into()));
+        queues.is_some_and(|queues| queues.values.iter().any(|waiter| waiter.blocked.client.id != client))
+    }
+
     /// The numbers of keys that clients watch or wait for.
     pub fn key_counts(&self) -> WatchedKeyCounts {
         WatchedKeyCounts {

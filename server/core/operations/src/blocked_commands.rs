@@ -96,7 +96,7 @@ fn park(cx: &Ctx<'_>, wait: &BlockingWait<'_>, retry_at_ms: u64) -> BlockedComma
         blocked_on: wait.blocked_on,
         arrival: cx.engine.key_watchers.next_arrival(),
         needs_quorum: cx.session.durability(cx.engine) == Durability::Quorum,
-        is_shared: cx.session.leases.is_shared,
+        is_shared: cx.session.leases.is_shared.into(),
         // Earlier commands of the batch took time, so the clock is read again. The current millisecond has already
         // begun and does not count.
         since_ms: cx.engine.clock.steady_ms(),

@@ -116,7 +116,7 @@ fn serve_command(
     }
     let mut session = Session::proxy(blocked.client.clone(), blocked.db, worker);
     session.leases.may_await = !blocked.must_yield.load(Relaxed);
-    session.leases.is_shared = blocked.is_shared;
+    session.leases.is_shared = blocked.is_shared.load(Relaxed);
     let mut reply = Reply::default();
     reply.set_protocol(blocked.protocol);
     reply.start_limited_reply(blocked.reply_bytes_max);

@@ -6,9 +6,11 @@
 //! with a loader, the node holds the lease itself.
 //!
 //! A plain `GET` cannot promise a `SET`: the row may not exist, or the load may fail. So `turns` decides when one more
-//! of the waiting readers loads, and `pools` ends waits that keep a loader from its connections. The store's record of open
-//! misses knows everyone who got nil, and which of their writes a purge has outdated.
+//! of the waiting readers loads, and `pools` ends waits that keep a loader from its connections. `habits` finds the clients
+//! whose loader would wait for itself. The store's record of open misses knows everyone who got nil, and which of their writes a
+//! purge has outdated.
 
+mod habits;
 mod pools;
 #[cfg(test)]
 mod tests;
@@ -16,6 +18,7 @@ mod turns;
 
 use super::RulePolicy;
 use super::entry_state::StaleUse;
+pub use habits::{LoadHabit, LoadHabits, LoaderWrite};
 pub use pools::{HostWaits, PoolProbe};
 use std::time::Duration;
 use turns::Turns;
@@ -219,6 +222,11 @@ impl LoadLease {
             self.turns.wait_ms(now_ms, request, self.usual_ms)
         };
         Some(wait_ms.min(self.until_ms.saturating_sub(now_ms))).filter(|ms| *ms > 0)
+    }
+
+    /// The only reader that waits for the key gets nil early. If all turns have passed, nobody waits for the rest of the time.
+    pub fn end_last_wait(&mut self, now_ms: u64, request: &LeaseRequest) {
+        self.turns.end_last_wait(now_ms, request, self.usual_ms);
     }
 
     /// Records that the holder has not set the key in time.

@@ -23,6 +23,7 @@ use larder_pipeline::lease_order;
 use larder_request::reply::Reply;
 use larder_request::words::RequestWords;
 use std::ops::Range;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// The most bytes of other reads that wait behind a read.
 const DELAYED_BYTES_MAX: usize = 1 << 20;
@@ -112,6 +113,11 @@ impl Connection {
                 self.waiting_reads = Some(reads);
                 return true;
             }
+        }
+        if self.session.leases.is_shared && !blocked.is_shared.swap(true, Relaxed) {
+            // The read was taken for a pool's, so it asks again.
+            blocked.retry_at_ms.store(0, Relaxed);
+            blocked.client.wake();
         }
         self.waiting_reads = Some(reads);
         false

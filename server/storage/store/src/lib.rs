@@ -87,7 +87,7 @@ pub use load_times::LoadTotals;
 pub use lock::{LockWaitAborted, LockedStripes, StripeSet};
 pub use locked_keys::LockedKeys;
 pub use long_string::{LongString, with_request};
-pub use open_misses::{Answer, CollectionFill, MissReader, MissRule, NilKind, OpenLoad, OpenMiss};
+pub use open_misses::{Answer, CollectionFill, MissReader, MissRule, NilKind, NilSource, OpenLoad, OpenMiss, OpenNils};
 pub use pieces::Pieces;
 pub use policy::lfu::{random, seed as seed_random};
 pub use policy::{AccessHistory, Eviction};

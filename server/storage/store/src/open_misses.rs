@@ -24,7 +24,7 @@ use first_misses::FirstMisses;
 pub(crate) use first_misses::fingerprint;
 use larder_base::hash::ProcessHasher;
 pub(crate) use open_miss::MissRound;
-pub use open_miss::{Answer, CollectionFill, MissReader, MissRule, NilKind, OpenLoad, OpenMiss};
+pub use open_miss::{Answer, CollectionFill, MissReader, MissRule, NilKind, NilSource, OpenLoad, OpenMiss, OpenNils};
 use std::cmp::Reverse;
 use std::collections::HashMap;
 

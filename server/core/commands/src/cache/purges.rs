@@ -4,7 +4,7 @@
 //! write is counted, [`apply`] passes that on to the store's record of open misses, which judges the writes.
 
 use super::write::{WrittenValue, with_lease};
-use super::{Ctx, EventClass};
+use super::{Ctx, EventClass, habits};
 use larder_base::hash::ProcessHasher;
 use larder_base::number::{Digits, parse_i64};
 use larder_engine::session::LastFill;
@@ -59,6 +59,8 @@ pub(super) fn open_load(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, token: u64,
     let mut load = OpenLoad::new(cx.session.client.id, cx.now_ms());
     load.token = Some(token);
     load.kind = kind;
+    load.host = habits::pool_host(cx);
+    habits::count_nil(cx, key, rule, kind);
     cx.store.open_load(key, miss_rule(rule), load);
 }
 
@@ -106,10 +108,11 @@ fn discard_by_rule(
     let engine = cx.engine;
     let is_discarded = engine.rules.with_rule(key.bytes, |rule| {
         let is_marker = || rule.policy.negative_ttl.is_some() && rule.policy.is_marker(value.bytes);
+        let is_serial = rule.policy.lease && habits::count_write(cx, key, rule);
         let is_discarded = rule.policy.lease
             && rule.policy.shorten_doubtful
             && (!is_conditional || is_marker())
-            && count_if_outdated(cx, key, rule, value.bytes);
+            && count_if_outdated(cx, key, rule, value.bytes, is_serial);
         if is_discarded {
             rule.counts.doubtful.add(1);
         }
@@ -134,8 +137,8 @@ fn renews_lock(cx: &Ctx<'_>, key: Key<'_>) -> bool {
     })
 }
 
-/// Whether a write is outdated. If so, it ends a load in the record.
-fn count_if_outdated(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, value: &[u8]) -> bool {
+/// Whether a write is outdated. If so, it ends a load in the record. `is_serial` says that its client runs one load at a time.
+fn count_if_outdated(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, value: &[u8], is_serial: bool) -> bool {
     let now_ms = cx.now_ms();
     let steady_ms = cx.engine.clock.steady_ms();
     let id = cx.session.client.id;
@@ -145,7 +148,8 @@ fn count_if_outdated(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, value: &[u8]) 
     if cx.store.open_miss(key).is_some_and(|miss| miss.take_ended_outdated(id, is_lent, now_ms)) {
         return true;
     }
-    if is_direct && cx.store.open_miss(key).is_some_and(|miss| miss.awaits_last_write_after_reread(now_ms)) {
+    let may_be_pooled = is_direct && !cx.session.leases.is_shared;
+    if may_be_pooled && cx.store.open_miss(key).is_some_and(|miss| miss.awaits_last_write_after_reread(now_ms)) {
         rule.counts.lent_connections.note(steady_ms);
         rule.counts.pooled_fills.note(steady_ms);
     }
@@ -157,7 +161,7 @@ fn count_if_outdated(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, value: &[u8]) 
     if is_direct && !has_missed && miss.has_loads(now_ms) {
         rule.counts.pooled_fills.note(steady_ms);
     }
-    let client = (is_direct && !rule.counts.pooled_fills.is_recent(steady_ms)).then_some(id);
+    let client = (is_serial || is_direct && !rule.counts.pooled_fills.is_recent(steady_ms)).then_some(id);
     let is_outdated =
         miss.is_outdated(client, now_ms) && !miss.is_confirmed(client, ProcessHasher.hash_one(value), now_ms);
     if is_outdated {
@@ -167,7 +171,7 @@ fn count_if_outdated(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, value: &[u8]) 
         }
     }
     let fill = LastFill { rule_id: rule.counts.id(), at_ms: now_ms, is_outdated };
-    cx.session.leases.last_fill = (is_direct && has_missed && !cx.session.leases.is_shared).then_some(fill);
+    cx.session.leases.last_fill = (may_be_pooled && has_missed).then_some(fill);
     is_outdated
 }
 

@@ -2,7 +2,7 @@
 
 use super::waits::{self, LeaseWait, block_on_values, may_wait, wait_budget_ms};
 use super::write::{history_hash, with_lease};
-use super::{Args, Ctx, ErrorReply, Outcome, Reply, entry_state, freshness, purges};
+use super::{Args, Ctx, ErrorReply, Outcome, Reply, entry_state, freshness, habits, purges};
 use larder_base::cache_meta::CacheMeta;
 use larder_cluster::version::ProtocolVersion;
 use larder_engine::cache::Rules;
@@ -172,7 +172,7 @@ fn wait_for_many(cx: &mut Ctx<'_>, keys: &[Key<'_>]) -> Option<Outcome> {
         purges::apply(cx, key, &[]);
         let terms = lease_terms(cx, key, &rule, LeaseLookup { may_wait: true, ..LeaseLookup::WITHOUT_LEASE });
         let (mut terms, key_cycle) = with_cycle(cx, key, terms);
-        terms.is_reread = is_reread(cx, key, &rule);
+        terms.is_reread = is_reread(cx, key, &rule) || habits::is_rereading(cx, key, &rule);
         if let Some(Some(retry_ms)) = with_lease(cx, key, |lease, now_ms| lease.wait_ms(now_ms, &terms)) {
             rule.counts.waits.add(u64::from(cx.session.is_of_client()));
             if key_cycle != WaitCycle::None {
@@ -321,6 +321,11 @@ pub(super) fn request_lease(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, lookup:
     }
     terms.token = token;
     terms.is_reread = is_reread(cx, key, rule);
+    if lookup.may_load && !lookup.by_token && !is_fresh && habits::is_rereading(cx, key, rule) {
+        // With the stale value, it would not load.
+        terms.stale.while_loading = false;
+        terms.is_reread = true;
+    }
     let starts = |limit| counts.loads.try_start(token, steady + terms.lease_ms, limit, steady);
     // With an open circuit breaker, clients that can be served stale get no lease.
     let is_held_back = terms.stale.if_error && policy.circuit_breaker.is_some() && counts.breaker.is_open(steady);
@@ -329,12 +334,18 @@ pub(super) fn request_lease(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, lookup:
     terms.is_busy = is_held_back || lookup.may_load && !policy.origin_concurrency.is_none_or(starts);
     let (stripe, db, client_id) = (key.place.stripe(), cx.store.db(), cx.session.client.id);
     cx.store.report_changes(key);
+    let is_alone = cycle != WaitCycle::None && waits::is_only_reader(cx, key);
     let (verdict, has_lapsed) = cx.engine.key_watchers.with_lease_or_new(stripe, db, key.bytes, steady, |lease| {
         lease.usual_ms = cx.engine.key_watchers.load_times.take(history_hash(key)).or(lease.usual_ms);
         let failed_loads = lease.failed_loads();
         let verdict = match lease.request(client_id, steady, &terms) {
             LeaseDecision::Wait(wait_ms) if !lookup.by_token => match waits::limit_for_pool(cx, cycle, wait_ms) {
-                0 => lease.request(client_id, steady, &LeaseRequest { may_wait: false, ..terms }),
+                0 => {
+                    if is_alone {
+                        lease.end_last_wait(steady, &terms);
+                    }
+                    lease.request(client_id, steady, &LeaseRequest { may_wait: false, ..terms })
+                }
                 wait_ms => LeaseDecision::Wait(wait_ms),
             },
             verdict => verdict,

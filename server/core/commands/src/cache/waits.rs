@@ -24,6 +24,13 @@ pub(super) fn limit_for_pool(cx: &Ctx<'_>, cycle: WaitCycle, wait_ms: u64) -> u6
     cx.engine.key_watchers.pool_waits.limit(&session.client, cycle, session.is_of_client(), wait_ms, now_ms)
 }
 
+/// Whether no other client waits for a key. In a cluster that is unknown, since the clients of other nodes wait there.
+pub(super) fn is_only_reader(cx: &Ctx<'_>, key: Key<'_>) -> bool {
+    let watchers = &cx.engine.key_watchers;
+    !cx.engine.cluster.is_on()
+        && !watchers.has_other_readers(key.place.stripe(), cx.store.db(), key.bytes, cx.session.client.id)
+}
+
 /// How long a read waits for a value that is probably on its way, although nobody has a lease. The readers that one write of a load
 /// has woken would otherwise miss the key of its next.
 pub(super) fn further_write_ms(cx: &Ctx<'_>, key: Key<'_>, rule: &Rule) -> Option<u64> {

@@ -1,6 +1,6 @@
 //! How long written values are kept under a rule: TTL jitter, negative TTLs and stale times.
 
-use super::{Ctx, ErrorReply, Intent, KeyOperation, purges, writes};
+use super::{Ctx, ErrorReply, Intent, KeyOperation, habits, purges, writes};
 use larder_base::cache_meta::CacheMeta;
 use larder_base::hash::ProcessHasher;
 use larder_base::stamp::Version;
@@ -312,6 +312,9 @@ pub(super) fn with_lease<R>(cx: &Ctx<'_>, key: Key<'_>, run: impl FnOnce(&mut Lo
 /// no way to, so the value stays fresh until its TTL ends.
 pub fn note_refused_fill(cx: &mut Ctx<'_>, key: Key<'_>) {
     purges::apply(cx, key, &[]);
+    if let Some(rule) = cx.engine.rules.find(key.bytes).filter(|rule| rule.policy.lease) {
+        habits::count_write(cx, key, &rule);
+    }
     let ends_load = has_open_loads(cx, key);
     cx.store.note_refused_write(key);
     if !ends_load {

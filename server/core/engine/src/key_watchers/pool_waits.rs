@@ -4,7 +4,7 @@
 use crate::clients::{Client, Clients};
 use crate::endpoint::Endpoint;
 use larder_base::hash::ProcessHasher;
-use larder_rules::lease::{HostWaits, PoolProbe};
+use larder_rules::lease::{HostWaits, LoadHabits, PoolProbe};
 use parking_lot::{Mutex, MutexGuard};
 use std::hash::BuildHasher;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
@@ -57,6 +57,7 @@ struct RemoteHolder {
 /// The waits for leases of this node's clients. Times are in `Clock::steady_ms`.
 pub struct PoolWaits {
     hosts: Box<[Mutex<HostWaits>]>,
+    host_habits: Box<[Mutex<LoadHabits>]>,
     remote_holders: Box<[Mutex<RemoteHolder>]>,
 }
 
@@ -64,6 +65,7 @@ impl Default for PoolWaits {
     fn default() -> PoolWaits {
         PoolWaits {
             hosts: (0..HOSTS).map(|_| Mutex::default()).collect(),
+            host_habits: (0..HOSTS).map(|_| Mutex::default()).collect(),
             remote_holders: (0..REMOTE_HOLDERS).map(|_| Mutex::default()).collect(),
         }
     }
@@ -117,11 +119,21 @@ impl PoolWaits {
         (holder.key_hash == key_hash && now_ms < holder.until_ms).then_some(holder.client)
     }
 
-    fn host_of(&self, client: &Client) -> MutexGuard<'_, HostWaits> {
+    /// A small number for the host of a client.
+    pub fn host_id(client: &Client) -> u16 {
         let ip = match &client.address {
             Endpoint::Tcp(address) => Some(address.ip()),
             Endpoint::Unix(_) => None,
         };
-        self.hosts[ProcessHasher.hash_one(ip) as usize % HOSTS].lock()
+        (ProcessHasher.hash_one(ip) as usize % HOSTS) as u16
+    }
+
+    /// How the host with this [id](PoolWaits::host_id) loads keys.
+    pub fn habits_of(&self, host: u16) -> MutexGuard<'_, LoadHabits> {
+        self.host_habits[usize::from(host)].lock()
+    }
+
+    fn host_of(&self, client: &Client) -> MutexGuard<'_, HostWaits> {
+        self.hosts[usize::from(PoolWaits::host_id(client))].lock()
     }
 }

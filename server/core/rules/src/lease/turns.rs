@@ -62,6 +62,14 @@ impl Turns {
         self.loaders.push(connection);
     }
 
+    /// Ends the round if it is in its last interval.
+    pub(super) fn end_last_wait(&mut self, now_ms: u64, request: &LeaseRequest, usual_ms: Option<u64>) {
+        let is_last = |since_ms: u64| now_ms >= since_ms + turn_ms(TURNS - 1, request, usual_ms);
+        if request.is_gradual && self.loaders.len() >= TURNS && self.since_ms.is_some_and(is_last) {
+            self.since_ms = Some(now_ms.saturating_sub(turn_ms(TURNS, request, usual_ms)));
+        }
+    }
+
     /// A loader has given up, so its turn goes to the next reader.
     pub(super) fn remove_loader(&mut self, connection: u64) {
         if let Some(at) = self.loaders.iter().position(|loader| *loader == connection) {

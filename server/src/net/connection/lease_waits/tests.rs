@@ -2,6 +2,7 @@
 
 mod applications;
 mod model;
+mod programs;
 
 use crate::net::connection::{Connection, NextAction, WorkerScratch};
 use larder_pipeline::maintenance;
@@ -446,6 +447,66 @@ fn a_client_that_reads_twice_loads_once_after_each_deletion() {
         first.check(&["SET hot:1 v"], "+OK");
         assert_eq!(waiter.sent(), "$1 v");
     }
+}
+
+/// A shared connection whose callers have read two keys twice before each write.
+fn rereading(rule: &str) -> SharedConnection {
+    let mut shared = SharedConnection::new(rule);
+    for key in ["hot:a", "hot:b"] {
+        let read = format!("GET {key}");
+        shared.check(&[&read, &read, "PING"], "$-1 $-1 +PONG");
+        shared.check(&[&format!("SET {key} old PX 100")], "+OK");
+        shared.pass(1000);
+    }
+    shared
+}
+
+#[test]
+fn a_client_that_reads_twice_refreshes_a_stale_value() {
+    let mut shared = rereading("lease on stale-while-revalidate 1m");
+    shared.check(&["GET hot:a"], "$-1");
+    shared.other.check("GET hot:a", "$3 old");
+    shared.check(&["GET hot:a"], "$-1");
+}
+
+#[test]
+fn a_client_that_reads_twice_is_known_only_until_it_loads_otherwise() {
+    for (reads, writes) in [(1, 1), (3, 3)] {
+        let mut shared = rereading("lease on");
+        shared.check(&vec!["GET hot:1"; reads], &times("$-1", reads));
+        shared.check(&vec!["SET hot:1 v"; writes], &times("+OK", writes));
+        shared.check(&["GET hot:2"; 3], "$-1");
+    }
+}
+
+#[test]
+fn a_load_after_failed_ones_leaves_the_next_herd_protected() {
+    let mut shared = SharedConnection::new("lease on");
+    shared.check(&["GET hot:1"; 4], "$-1");
+    assert_eq!([shared.pass(60), shared.pass(120), shared.pass(240)], ["$-1"; 3]);
+    shared.check(&["SET hot:1 v"], "+OK");
+    shared.pass(2000);
+    shared.check(&["GET hot:2"; 3], "$-1");
+}
+
+/// Other waits of the host make its probes for a full pool come early.
+#[test]
+fn a_lone_reader_of_a_key_that_is_never_set_waits_four_times_at_most() {
+    let mut lone = SharedConnection::new("lease on");
+    lone.other.check("CACHE.RULE SET slow: lease on lease-wait 9s", "+OK");
+    lone.other.check("GET slow:1", "$-1");
+    let mut others: Vec<_> = (0..9).map(|_| SharedConnection::beside(lone.other.connect())).collect();
+    let mut waits = 0;
+    for other in &mut others {
+        other.check(&["GET slow:1"], "");
+        let mut sent = lone.receive(&encode(&["GET hot:1"]));
+        waits += usize::from(sent.is_empty());
+        while sent.is_empty() {
+            sent = lone.pass(1);
+        }
+        lone.pass(11);
+    }
+    assert!((1..=4).contains(&waits), "{waits}");
 }
 
 #[test]

@@ -67,11 +67,22 @@ pub enum NilKind {
     Reread,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Trust {
+    Trusted,
+    /// It began after the last purge, and a discarded write may have been its own.
+    Doubted,
+    /// It began before the last purge.
+    Outdated,
+}
+
 /// A read that has found no value.
 #[derive(Clone, Copy, Debug)]
 pub struct OpenLoad {
     /// The id of its connection, or 0 if that is unknown.
     pub client: u64,
+    /// Identifies the client's host, unless its connection is known to serve a whole process.
+    pub host: Option<u16>,
     /// Unix time in milliseconds.
     pub since_ms: u64,
     /// Its place in the order of leases and invalidations, if it has one.
@@ -79,19 +90,48 @@ pub struct OpenLoad {
     pub kind: NilKind,
     /// How many reads it stands for.
     count: u32,
-    /// Whether it began after the last purge, and no discarded write may have been its own.
-    is_trusted: bool,
+    trust: Trust,
 }
 
 impl OpenLoad {
     pub fn new(client: u64, since_ms: u64) -> OpenLoad {
-        OpenLoad { client, since_ms, token: None, kind: NilKind::Load, count: 1, is_trusted: true }
+        OpenLoad { client, host: None, since_ms, token: None, kind: NilKind::Load, count: 1, trust: Trust::Trusted }
+    }
+
+    fn is_trusted(&self) -> bool {
+        self.trust == Trust::Trusted
     }
 
     /// Whether it will probably bring a value that stays.
     fn is_promising(&self) -> bool {
-        self.is_trusted && self.kind != NilKind::Look
+        self.is_trusted() && self.kind != NilKind::Look
     }
+}
+
+/// A part of the clients whose nils may all belong to one process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NilSource {
+    Connection(u64),
+    Host(u16),
+}
+
+impl NilSource {
+    fn has(self, load: &OpenLoad) -> bool {
+        match self {
+            NilSource::Connection(client) => load.client == client,
+            NilSource::Host(host) => load.host == Some(host),
+        }
+    }
+}
+
+/// The unanswered nils of a [`NilSource`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct OpenNils {
+    pub count: u32,
+    /// The same without the [second reads](NilKind::Reread).
+    pub turns: u32,
+    /// The time since the first.
+    pub age_ms: u64,
 }
 
 /// What a write was for the loads of its key.
@@ -105,6 +145,8 @@ pub struct Answer {
     pub own_ms: Option<u64>,
     /// Whether only other connections are known to have missed it.
     pub is_for_others: bool,
+    /// Whether the value was outdated, and has not been stored.
+    pub is_discarded: bool,
 }
 
 /// The commands that fill a collection together, as far as they have come.
@@ -197,12 +239,13 @@ impl OpenMiss {
         }
         self.ended.retain(|ended| ended.client != load.client);
         if load.kind != NilKind::Look {
-            self.loads.retain(|look| !(look.kind == NilKind::Look && look.is_trusted && look.client == load.client));
-            let earlier = self.newest(|earlier| earlier.is_trusted && earlier.client == load.client);
+            self.loads.retain(|look| !(look.kind == NilKind::Look && look.is_trusted() && look.client == load.client));
+            let earlier = self.newest(|earlier| earlier.is_trusted() && earlier.client == load.client);
             self.round.has_reread |= earlier.is_some();
             if let (Some(at), NilKind::Reread) = (earlier, load.kind) {
                 self.loads[at].kind = NilKind::Reread;
-                self.loads[at].count += 1;
+                self.loads[at].count = self.loads[at].count.saturating_add(1);
+                self.loads[at].since_ms = now_ms;
                 return;
             }
         }
@@ -211,8 +254,11 @@ impl OpenMiss {
             let next = &mut self.loads[0];
             next.count = next.count.saturating_add(oldest.count);
             next.client = 0;
+            if next.host != oldest.host {
+                next.host = None;
+            }
             next.kind = NilKind::Load;
-            next.token = if oldest.is_trusted { oldest.token } else { next.token };
+            next.token = if oldest.is_trusted() { oldest.token } else { next.token };
         }
         self.loads.push(load);
     }
@@ -221,15 +267,16 @@ impl OpenMiss {
     /// that never writes runs out, even on a busy key.
     pub fn answer(&mut self, client: u64, now_ms: u64) -> Answer {
         self.forget_ended(now_ms);
+        self.limit_doubted(now_ms);
         let own = self.newest(|load| load.client == client && client != 0);
         let mut answer = Answer {
             ends_load: !self.loads.is_empty(),
             rank: self.round.writes + 1,
             own_ms: own.map(|at| now_ms.saturating_sub(self.loads[at].since_ms)),
-            is_for_others: false,
+            ..Answer::default()
         };
         answer.is_for_others = own.is_none() && self.loads.iter().any(|load| load.client != 0);
-        let unknown = || self.newest(|load| load.client == 0 && load.is_trusted);
+        let unknown = || self.newest(|load| load.client == 0 && load.is_trusted());
         let at = own.or_else(unknown).or_else(|| self.newest(|_| true));
         self.ended.retain(|ended| ended.client != client);
         if let Some(at) = at {
@@ -249,6 +296,34 @@ impl OpenMiss {
         answer
     }
 
+    /// Counts the nils of a source that a lease could have held.
+    pub fn nils_of(&self, source: NilSource, now_ms: u64) -> OpenNils {
+        let mut nils = OpenNils::default();
+        for load in self.open_loads(now_ms).filter(|load| source.has(load) && load.kind != NilKind::Look) {
+            nils.count = nils.count.saturating_add(load.count);
+            nils.turns += 1;
+            nils.age_ms = nils.age_ms.max(now_ms.saturating_sub(load.since_ms));
+        }
+        nils
+    }
+
+    /// Turns the nils of a source that runs one load at a time into one load of the connection that is about to write. That load
+    /// is outdated if any of them is. Returns whether there was a nil.
+    pub fn merge(&mut self, source: NilSource, client: u64, now_ms: u64) -> bool {
+        self.forget_ended(now_ms);
+        self.ended.retain(|ended| !source.has(ended));
+        let Some(at) = self.loads.iter().position(|load| source.has(load)) else { return false };
+        let oldest = self.loads[at];
+        self.loads.retain(|load| !source.has(load));
+        self.loads.insert(at, OpenLoad { client, kind: NilKind::Load, count: 1, ..oldest });
+        let untrusted = self.loads.iter().filter(|load| !load.is_trusted());
+        let owed_max = untrusted.fold(0_u32, |sum, load| sum.saturating_add(load.count));
+        if let Some(doubt) = &mut self.doubt {
+            doubt.owed_writes = doubt.owed_writes.min(owed_max);
+        }
+        true
+    }
+
     /// How long the first of the latest loads took, if its connection has brought the write.
     pub fn first_load_ms(&self) -> Option<u64> {
         self.round.own_ms
@@ -258,7 +333,7 @@ impl OpenMiss {
     /// or got the value within their process.
     pub fn end_overtaken(&mut self, at_ms: u64) {
         if !self.round.expects_writes(at_ms) {
-            while let Some(at) = self.newest(|load| load.is_trusted) {
+            while let Some(at) = self.newest(|load| load.is_trusted()) {
                 self.loads[at].count = 1;
                 self.end(at);
             }
@@ -270,7 +345,7 @@ impl OpenMiss {
         self.forget_ended(now_ms);
         self.discarded_integer = None;
         for ended in &mut self.ended {
-            ended.is_trusted = false;
+            ended.trust = Trust::Outdated;
         }
         if let Some(doubt) = &mut self.doubt {
             doubt.has_later_load = false;
@@ -278,7 +353,7 @@ impl OpenMiss {
         }
         let Some(since_ms) = self.loads.iter().map(|load| load.since_ms).max() else { return };
         let owed_before = self.doubt.as_ref().map_or(0, |doubt| doubt.owed_writes);
-        let owed_writes = (owed_before + self.distrust_all()).min(2 * OWED_WRITES_MAX);
+        let owed_writes = (owed_before + self.distrust(None, Trust::Outdated)).min(2 * OWED_WRITES_MAX);
         let outdated_loads = self.loads.iter().chain(&self.ended).map(|load| u64::from(load.count)).sum();
         self.doubt = Some(Doubt { since_ms, owed_writes, outdated_loads, ..Doubt::default() });
     }
@@ -304,23 +379,30 @@ impl OpenMiss {
         };
         match self.trust_in(client, now_ms) {
             Some(is_trusted) => !is_trusted,
-            None => self.is_write_owed(doubt, now_ms) || !self.open_loads(now_ms).any(|load| load.is_trusted),
+            None => {
+                let may_be_newer =
+                    self.round.expects_writes(now_ms) && self.open_loads(now_ms).any(OpenLoad::is_trusted);
+                self.is_write_owed(doubt, now_ms) || !may_be_newer
+            }
         }
     }
 
     /// Counts a write that [`OpenMiss::is_outdated`], and that is not stored.
     pub fn discard(&mut self, client: Option<u64>, now_ms: u64) {
         self.forget_ended(now_ms);
+        self.last_answer = Some(Answer { ends_load: !self.loads.is_empty(), is_discarded: true, ..Answer::default() });
         let is_certain = self.trust_in(client, now_ms).is_some();
-        let own = self.loads.iter().position(|load| !load.is_trusted && Some(load.client) == client);
-        if let Some(at) = own.or_else(|| self.loads.iter().position(|load| !load.is_trusted)) {
+        let own = self.loads.iter().position(|load| !load.is_trusted() && Some(load.client) == client);
+        if let Some(at) = own.or_else(|| self.loads.iter().position(|load| !load.is_trusted())) {
             if is_certain {
                 self.end(at);
             } else {
                 self.close(at);
             }
         }
-        let distrusted = if is_certain { 0 } else { self.distrust_all() };
+        // A connection with loads of its own brings the value of one of these.
+        let doubted_client = own.and(client);
+        let distrusted = if is_certain { 0 } else { self.distrust(doubted_client, Trust::Doubted) };
         if let Some(doubt) = &mut self.doubt {
             doubt.discards = doubt.discards.saturating_add(1);
             doubt.owed_writes = doubt.owed_writes.saturating_sub(1);
@@ -333,14 +415,14 @@ impl OpenMiss {
     /// Whether a connection has an outdated load that counts as ended, and none that is open.
     pub fn has_ended_outdated(&self, client: u64, now_ms: u64) -> bool {
         let is_outdated =
-            |load: &OpenLoad| load.client == client && !load.is_trusted && self.is_recent(load.since_ms, now_ms);
+            |load: &OpenLoad| load.client == client && !load.is_trusted() && self.is_recent(load.since_ms, now_ms);
         self.ended.iter().any(is_outdated) && !self.has_load_of(client, now_ms)
     }
 
     /// Like [`OpenMiss::has_ended_outdated`], for a write, which counts once. A connection that `is_lent` to other callers more
     /// likely brings the value of a newer load, if one is open.
     pub fn take_ended_outdated(&mut self, client: u64, is_lent: bool, now_ms: u64) -> bool {
-        let may_be_newer = is_lent && self.open_loads(now_ms).any(|load| load.is_trusted);
+        let may_be_newer = is_lent && self.open_loads(now_ms).any(|load| load.is_trusted());
         let is_outdated = self.has_ended_outdated(client, now_ms) && !may_be_newer;
         if is_outdated {
             self.ended.retain(|ended| ended.client != client);
@@ -359,7 +441,19 @@ impl OpenMiss {
     fn is_write_owed(&self, doubt: &Doubt, now_ms: u64) -> bool {
         let is_young = now_ms.abs_diff(doubt.since_ms) < self.rule.load_ms_max / YOUNG_DIVISOR
             && doubt.discards < YOUNG_DISCARDS_MAX;
-        doubt.owed_writes > 0 || is_young && self.open_loads(now_ms).any(|load| !load.is_trusted)
+        doubt.owed_writes > 0 || is_young && self.open_loads(now_ms).any(|load| !load.is_trusted())
+    }
+
+    /// Once no write is owed, only as many loads stay untrusted as the purge has outdated. Each costs a value that has stayed.
+    fn limit_doubted(&mut self, now_ms: u64) {
+        let Some(doubt) = self.doubt.as_ref().filter(|doubt| !self.is_write_owed(doubt, now_ms)) else { return };
+        let mut left = doubt.outdated_loads;
+        for load in self.loads.iter_mut().filter(|load| !load.is_trusted()) {
+            if left == 0 && load.trust == Trust::Doubted {
+                load.trust = Trust::Trusted;
+            }
+            left = left.saturating_sub(load.count.into());
+        }
     }
 
     /// Closes a load whose connection may still write.
@@ -427,7 +521,7 @@ impl OpenMiss {
 
     /// The token of the oldest load that is trusted.
     pub fn oldest_token(&self, now_ms: u64) -> Option<u64> {
-        self.open_loads(now_ms).filter(|load| load.is_trusted).find_map(|load| load.token)
+        self.open_loads(now_ms).filter(|load| load.is_trusted()).find_map(|load| load.token)
     }
 
     /// Whether a rule follows the key. If not, its loads are only look-ups.
@@ -461,14 +555,14 @@ impl OpenMiss {
         self.loads.iter().filter(move |load| self.is_recent(load.since_ms, now_ms))
     }
 
-    /// Whether the loads of a connection are trusted, if it has any and they agree.
+    /// Whether the loads of a connection are trusted, if it has any and all are trusted or all outdated.
     fn trust_in(&self, client: Option<u64>, now_ms: u64) -> Option<bool> {
         let mut own = self.open_loads(now_ms).filter(|load| Some(load.client) == client);
-        let is_trusted = own.next()?.is_trusted;
-        own.all(|load| load.is_trusted == is_trusted).then_some(is_trusted)
+        let trust = own.next()?.trust;
+        (trust != Trust::Doubted && own.all(|load| load.trust == trust)).then_some(trust == Trust::Trusted)
     }
 
-    /// The position of the newest of some loads. Trusted ones are newer than all others.
+    /// The position of the newest of some loads.
     fn newest(&self, is_wanted: impl Fn(&OpenLoad) -> bool) -> Option<usize> {
         self.loads.iter().rposition(is_wanted)
     }
@@ -480,13 +574,14 @@ impl OpenMiss {
         }
     }
 
-    /// Returns the number of writes that the loads owe which were trusted so far.
-    fn distrust_all(&mut self) -> u32 {
+    /// Lowers the trust in the loads of a connection, or in all. Returns the number of writes that those owe which were trusted so far.
+    fn distrust(&mut self, client: Option<u64>, trust: Trust) -> u32 {
         let mut owed: u32 = 0;
-        for load in &mut self.loads {
-            if std::mem::take(&mut load.is_trusted) {
+        for load in self.loads.iter_mut().filter(|load| client.is_none_or(|client| load.client == client)) {
+            if load.is_trusted() {
                 owed = owed.saturating_add(load.count);
             }
+            load.trust = load.trust.max(trust);
         }
         owed.min(OWED_WRITES_MAX)
     }

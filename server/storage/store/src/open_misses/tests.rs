@@ -58,6 +58,23 @@ fn quick_loads_do_not_make_way_for_a_slow_one() {
 }
 
 #[test]
+fn the_loads_that_overlap_an_outdated_one_cost_one_value_that_has_stayed() {
+    let played = play(&format!("mp{}.wwwwwm{}", "m".repeat(20), "w".repeat(17)));
+    assert_eq!(played.split('.').nth(1), Some("?????mwwwwwwwwwwwwwwww?"));
+}
+
+#[test]
+fn a_shared_connection_casts_no_doubt_on_the_load_of_another() {
+    let mut miss = OpenMiss::default();
+    miss.open(RULE, OpenLoad::new(1, 0));
+    miss.outdate(0);
+    for client in [1, 2] {
+        miss.open(RULE, OpenLoad::new(client, 0));
+    }
+    assert_eq!([1, 2, 1].map(|client| write(&mut miss, Some(client), 0)), [false, true, false]);
+}
+
+#[test]
 fn every_miss_of_a_crowd_counts() {
     assert!(play(&format!("{}{}pw", "m".repeat(300), "w".repeat(299))).ends_with("wp?"));
     assert!(play(&format!("{}{}pw", "m".repeat(300), "w".repeat(300))).ends_with("wpw"));

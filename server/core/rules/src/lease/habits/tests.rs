@@ -1,0 +1,58 @@
+//! Which orders of nils and writes make a habit.
+
+use super::*;
+
+/// Plays nils (n), second nils of a connection (s), writes (w) and pauses of a second (.) for one key. A write answers all nils before
+/// it.
+fn play(events: &str) -> LoadHabit {
+    const UNREAD: LoaderWrite = LoaderWrite { key_hash: 7, nils: 0, turns: 0, took_ms: 5, is_in_doubt: false };
+    let mut habits = LoadHabits::default();
+    let mut now_ms = 0;
+    let mut write = UNREAD;
+    for event in events.chars() {
+        match event {
+            'w' => habits.count_write(1, std::mem::replace(&mut write, UNREAD), now_ms),
+            '.' => now_ms += 1000,
+            _ => {
+                write.nils += 1;
+                write.turns += u32::from(event == 'n');
+                habits.count_nil(1, write.key_hash, event == 'n', now_ms);
+            }
+        }
+    }
+    assert!(habits.get(2, now_ms).is_none());
+    habits.get(1, now_ms).unwrap_or_default()
+}
+
+#[test]
+fn two_loads_with_several_nils_and_one_write_each_are_serial() {
+    for events in ["nsw.nsw.", "nnwnnw.", "nnw.nnw.w"] {
+        assert!(play(events).is_serial(), "{events}");
+    }
+    for events in ["nnwnnw", "nnnnnw.", "nnnnn.", "nnw.nw.nnw.", "nnww.nnww.", "nnw.nnw.nw", "nnw.nnw.nnnnww"] {
+        assert!(!play(events).is_serial(), "{events}");
+    }
+}
+
+#[test]
+fn a_pool_has_more_turns_than_writes_and_no_newer_connections() {
+    for (events, connected_ms, is_pool) in [
+        ("nsw.nsw.", 0, false),
+        ("nsnsww.nsnsww.", 0, false),
+        ("nsw.nnw.", 1000, true),
+        ("nsw.nnw.", 1001, false),
+        ("nnnnww.", 0, true),
+        ("nnnnww.nnnww", 0, false),
+    ] {
+        assert_eq!(play(events).rereads_in_pool(connected_ms), is_pool, "{events}");
+    }
+}
+
+#[test]
+fn few_rules_are_remembered() {
+    let mut habits = LoadHabits::default();
+    for rule_id in 1..=1000 {
+        habits.count_write(rule_id, LoaderWrite { key_hash: 7, nils: 2, turns: 1, took_ms: 5, is_in_doubt: false }, 0);
+    }
+    assert!(habits.get(1000, 0).is_some() && habits.get(1000 - RULES_MAX, 0).is_none());
+}
