@@ -34,6 +34,12 @@ fn collection_len(keys: &LockedKeys<'_>, key: Key<'_>) -> Option<u64> {
     Some(keys.entry(key)?.object()?.len() as u64)
 }
 
+/// Whether the running write has answered a miss with an outdated value.
+fn is_discarded_load(keys: &mut LockedKeys<'_>, key: Key<'_>) -> bool {
+    let answer = keys.open_miss(key).and_then(|miss| miss.last_answer.take());
+    answer.is_some_and(|answer| answer.is_discarded && answer.ends_load)
+}
+
 impl Sites {
     /// Looks at a key before a write. The length of a collection serves as its digest.
     pub fn admit_invalidating(&self, cx: &mut Ctx<'_>, write: &Write<'_>) -> KeyBefore {
@@ -69,6 +75,8 @@ impl Sites {
                 end_fill(commit.keys.open_miss(key), None);
                 !exists
             }
+            // It would have been a fill. If it crossed, the sites would outdate each other's loads forever.
+            _ if !existed && !exists && is_discarded_load(commit.keys, key) => false,
             // It might have changed the value that another site has.
             _ if !exists => operation != KeyOperation::Fill,
             _ if !commit.is_changed => false,

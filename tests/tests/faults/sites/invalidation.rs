@@ -225,7 +225,9 @@ fn check_outdated_load(is_partitioned: bool) {
         sites.heal();
         east.check(&format!("SET {prefix}1 old"), "OK");
         sites.settle();
-        assert_ne!(west.text(&format!("GET {prefix}1")), "old", "{prefix}");
+        // Under `sites replicate`, the discarded write removes the value that it would have replaced.
+        let seen = west.text(&format!("GET {prefix}1"));
+        assert!(seen == "new" || seen == "nil" && prefix == "session:", "{prefix}: {seen}");
         east.check(&format!("GET {prefix}1"), "nil");
         east.check(&format!("SET {prefix}1 new"), "OK");
         sites.settle();
@@ -241,6 +243,50 @@ fn a_deletion_in_another_site_outdates_a_load() {
 #[test]
 fn a_deletion_outdates_a_load_although_a_later_value_crosses_in_its_place() {
     check_outdated_load(true);
+}
+
+/// The other site would otherwise discard its own load, and so on without end.
+#[test]
+fn a_discarded_value_outdates_no_load_in_another_site() {
+    let sites = TwoSites::start(&[]);
+    let [mut east, mut west] = sites.clients();
+    let mut later = sites.nodes.client(EAST);
+    for client in [&mut east, &mut west] {
+        client.check("CACHE.RULE SET product: lease on lease-time 1h", "OK");
+    }
+    for (key, option, reply) in [("product:1", "", "OK"), ("product:2", "EX 900", "OK"), ("product:3", "NX", "nil")] {
+        east.check(&format!("GET {key}"), "nil");
+        later.check(&format!("DEL {key}"), "0");
+        later.check(&format!("GET {key}"), "nil");
+        sites.settle();
+        west.check(&format!("GET {key}"), "nil");
+        east.check(&format!("SET {key} old {option}"), reply);
+        east.check(&format!("EXISTS {key}"), "0");
+        sites.settle();
+        for client in [&mut west, &mut later] {
+            client.check(&format!("SET {key} new"), "OK");
+        }
+        sites.settle();
+        for client in [&mut west, &mut later] {
+            client.check(&format!("GET {key}"), "new");
+        }
+    }
+}
+
+/// The connection may have changed the row since its nil.
+#[test]
+fn a_discarded_write_that_replaces_a_value_crosses() {
+    let sites = TwoSites::start(&[]);
+    let [mut east, mut west] = sites.clients();
+    let mut later = sites.nodes.client(EAST);
+    east.check("CACHE.RULE SET product: lease on lease-time 1h", "OK");
+    east.check("GET product:1", "nil");
+    later.check("DEL product:1", "0");
+    sites.settle();
+    fill(&mut later, "product:1", "");
+    fill(&mut west, "product:1", "");
+    east.check("SET product:1 changed", "OK");
+    wait_for(&mut west, "EXISTS product:1", "0");
 }
 
 #[test]
