@@ -108,11 +108,11 @@ fn discard_by_rule(
     let engine = cx.engine;
     let is_discarded = engine.rules.with_rule(key.bytes, |rule| {
         let is_marker = || rule.policy.negative_ttl.is_some() && rule.policy.is_marker(value.bytes);
-        let is_serial = rule.policy.lease && habits::count_write(cx, key, rule);
+        let is_paired = rule.policy.lease && habits::count_write(cx, key, rule);
         let is_discarded = rule.policy.lease
             && rule.policy.shorten_doubtful
             && (!is_conditional || is_marker())
-            && count_if_outdated(cx, key, rule, value.bytes, is_serial);
+            && count_if_outdated(cx, key, rule, value.bytes, is_paired);
         if is_discarded {
             rule.counts.doubtful.add(1);
         }
@@ -137,8 +137,8 @@ fn renews_lock(cx: &Ctx<'_>, key: Key<'_>) -> bool {
     })
 }
 
-/// Whether a write is outdated. If so, it ends a load in the record. `is_serial` says that its client runs one load at a time.
-fn count_if_outdated(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, value: &[u8], is_serial: bool) -> bool {
+/// Whether a write is outdated. If so, it ends a load in the record. `is_paired` says that its connection has been given its load.
+fn count_if_outdated(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, value: &[u8], is_paired: bool) -> bool {
     let now_ms = cx.now_ms();
     let steady_ms = cx.engine.clock.steady_ms();
     let id = cx.session.client.id;
@@ -161,7 +161,7 @@ fn count_if_outdated(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, value: &[u8], 
     if is_direct && !has_missed && miss.has_loads(now_ms) {
         rule.counts.pooled_fills.note(steady_ms);
     }
-    let client = (is_serial || is_direct && !rule.counts.pooled_fills.is_recent(steady_ms)).then_some(id);
+    let client = (is_paired || is_direct && !rule.counts.pooled_fills.is_recent(steady_ms)).then_some(id);
     let is_outdated =
         miss.is_outdated(client, now_ms) && !miss.is_confirmed(client, ProcessHasher.hash_one(value), now_ms);
     if is_outdated {

@@ -172,7 +172,7 @@ fn wait_for_many(cx: &mut Ctx<'_>, keys: &[Key<'_>]) -> Option<Outcome> {
         purges::apply(cx, key, &[]);
         let terms = lease_terms(cx, key, &rule, LeaseLookup { may_wait: true, ..LeaseLookup::WITHOUT_LEASE });
         let (mut terms, key_cycle) = with_cycle(cx, key, terms);
-        terms.is_reread = is_reread(cx, key, &rule) || habits::is_rereading(cx, key, &rule);
+        terms.is_reread = is_reread(cx, key, &rule) || habits::is_rereading(cx, key, &rule, false);
         if let Some(Some(retry_ms)) = with_lease(cx, key, |lease, now_ms| lease.wait_ms(now_ms, &terms)) {
             rule.counts.waits.add(u64::from(cx.session.is_of_client()));
             if key_cycle != WaitCycle::None {
@@ -321,7 +321,7 @@ pub(super) fn request_lease(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, lookup:
     }
     terms.token = token;
     terms.is_reread = is_reread(cx, key, rule);
-    if lookup.may_load && !lookup.by_token && !is_fresh && habits::is_rereading(cx, key, rule) {
+    if lookup.may_load && !lookup.by_token && !is_fresh && habits::is_rereading(cx, key, rule, terms.is_reread) {
         // With the stale value, it would not load.
         terms.stale.while_loading = false;
         terms.is_reread = true;

@@ -12,8 +12,9 @@ mod tests;
 /// How many loads in a row make a habit. One may be an ordinary load that follows a failed one.
 const LOADS_MIN: u32 = 2;
 
-/// For how long after a write the loads that ran beside it are expected to end, at least.
+/// For how long after a write the loads that ran beside it are expected to end. In between, it is as long as its own took.
 const WATCH_MS_MIN: u64 = 1000;
+const WATCH_MS_MAX: u64 = 2000;
 
 /// The most rules for which the habits of a connection or host are kept.
 const RULES_MAX: usize = 32;
@@ -27,6 +28,8 @@ pub struct LoaderWrite {
     pub turns: u32,
     /// The time since the first of them.
     pub took_ms: u64,
+    /// Whether it is the first since the key was missed and has a single nil, or follows others and leaves fewer than two nils for each.
+    pub is_surplus: bool,
     /// Whether a purge has outdated a load of the key. An earlier write may then have answered this caller's first nil.
     pub is_in_doubt: bool,
 }
@@ -37,8 +40,9 @@ struct WatchedKey {
     first: LoaderWrite,
     since_ms: u64,
     writes: u32,
-    is_missed_again: bool,
-    has_parallel_loads: bool,
+    /// The writes since the last nil, and the most of these.
+    run: u32,
+    run_max: u32,
 }
 
 impl WatchedKey {
@@ -53,33 +57,38 @@ pub struct LoadHabit {
     rule_id: usize,
     /// The loads in a row that had two nils or more.
     loads: u32,
-    /// Whether two writes have come without a nil in between, as from several processes.
-    has_parallel_loads: bool,
+    loaders: u32,
     /// When it last had more turns than writes.
     waited_ms: Option<u64>,
     watched: Option<WatchedKey>,
 }
 
 impl LoadHabit {
-    /// Whether it reads twice, and runs one load of a key at a time.
-    pub fn is_serial(&self) -> bool {
-        self.loads >= LOADS_MIN && !self.has_parallel_loads
+    /// Whether it reads twice before it loads.
+    pub fn rereads(&self) -> bool {
+        self.loads >= LOADS_MIN
     }
 
-    /// Whether a host's connection from this time belongs to the pool of a process that reads twice.
+    /// How many loads of a key it runs side by side: one for each process. Their writes come without a nil in between.
+    pub fn loaders(&self) -> u32 {
+        self.loaders.max(1)
+    }
+
+    /// Whether a second read of a host may have had to wait since one of its connections was opened.
     ///
     /// Processes that read twice on connections of their own never wait for themselves, and the lease spares all but one the load.
     /// A connection that is newer than the evidence may belong to another program.
-    pub fn rereads_in_pool(&self, connected_ms: u64) -> bool {
-        self.loads >= LOADS_MIN && self.waited_ms.is_some_and(|waited_ms| connected_ms <= waited_ms)
+    pub fn has_waited_since(&self, connected_ms: u64) -> bool {
+        self.waited_ms.is_some_and(|waited_ms| connected_ms <= waited_ms)
     }
 
     fn end_watch_if_due(&mut self, now_ms: u64) {
-        let is_due =
-            |watched: &mut WatchedKey| now_ms.abs_diff(watched.since_ms) >= WATCH_MS_MIN.max(watched.first.took_ms);
+        let is_due = |watched: &mut WatchedKey| {
+            now_ms.abs_diff(watched.since_ms) >= watched.first.took_ms.clamp(WATCH_MS_MIN, WATCH_MS_MAX)
+        };
         let Some(watched) = self.watched.take_if(is_due) else { return };
         if watched.writes > 1 {
-            self.has_parallel_loads = watched.has_parallel_loads;
+            self.loaders = watched.run_max.max(self.loaders.saturating_sub(1));
         }
         if watched.has_two_nils_per_write() {
             self.loads = self.loads.saturating_add(watched.writes);
@@ -91,24 +100,23 @@ impl LoadHabit {
 
     fn count_write(&mut self, write: LoaderWrite, now_ms: u64) {
         self.end_watch_if_due(now_ms);
-        let mut ends_habit = write.nils == 1 && !write.is_in_doubt;
+        let mut ends_habit = write.is_surplus && !write.is_in_doubt;
         match &mut self.watched {
             Some(watched) if watched.first.key_hash == write.key_hash => {
-                watched.has_parallel_loads |= !std::mem::take(&mut watched.is_missed_again);
-                self.has_parallel_loads |= watched.has_parallel_loads;
                 watched.writes += 1;
-                let may_lack_nils = watched.first.is_in_doubt && !self.has_parallel_loads;
+                watched.run += 1;
+                watched.run_max = watched.run_max.max(watched.run);
+                let may_lack_nils = watched.first.is_in_doubt && watched.run_max <= self.loaders.max(1);
                 ends_habit = !watched.has_two_nils_per_write() && !may_lack_nils;
+                if watched.has_two_nils_per_write() {
+                    self.loaders = self.loaders.max(watched.run_max);
+                }
             }
             None if write.nils > 1 => {
-                self.has_parallel_loads &= self.loads > 0;
-                self.watched = Some(WatchedKey {
-                    first: write,
-                    since_ms: now_ms,
-                    writes: 1,
-                    is_missed_again: false,
-                    has_parallel_loads: false,
-                });
+                if self.loads == 0 {
+                    self.loaders = 1;
+                }
+                self.watched = Some(WatchedKey { first: write, since_ms: now_ms, writes: 1, run: 1, run_max: 1 });
             }
             _ => {}
         }
@@ -137,10 +145,10 @@ impl LoadHabits {
     /// Counts a nil. It `is_turn` unless it was the second on its connection.
     pub fn count_nil(&mut self, rule_id: usize, key_hash: u64, is_turn: bool, now_ms: u64) {
         let watched = self.get_mut(rule_id, now_ms).and_then(|habit| habit.watched.as_mut());
-        if let Some(WatchedKey { first, is_missed_again, .. }) = watched.filter(|it| it.first.key_hash == key_hash) {
+        if let Some(WatchedKey { first, run, .. }) = watched.filter(|it| it.first.key_hash == key_hash) {
             first.nils = first.nils.saturating_add(1);
             first.turns = first.turns.saturating_add(is_turn.into());
-            *is_missed_again = true;
+            *run = 0;
         }
     }
 

@@ -470,9 +470,26 @@ fn a_client_that_reads_twice_refreshes_a_stale_value() {
 }
 
 #[test]
+fn a_lone_client_that_reads_twice_refreshes_a_stale_value() {
+    let mut lone = SharedConnection::new("lease on stale-while-revalidate 1m");
+    for key in ["hot:a", "hot:b", "hot:a"] {
+        for _ in 0..2 {
+            lone.check(&[&format!("GET {key}")], "$-1");
+        }
+        lone.check(&[&format!("SET {key} v PX 100")], "+OK");
+        lone.pass(1000);
+    }
+    for expected in ["$-1", "$-1", "$1 v"] {
+        lone.check(&["GET hot:b"], expected);
+    }
+}
+
+#[test]
 fn a_client_that_reads_twice_is_known_only_until_it_loads_otherwise() {
     for (reads, writes) in [(1, 1), (3, 3)] {
         let mut shared = rereading("lease on");
+        // Another key is being watched.
+        shared.check(&["GET hot:c", "GET hot:c", "SET hot:c v"], "$-1 $-1 +OK");
         shared.check(&vec!["GET hot:1"; reads], &times("$-1", reads));
         shared.check(&vec!["SET hot:1 v"; writes], &times("+OK", writes));
         shared.check(&["GET hot:2"; 3], "$-1");

@@ -16,6 +16,9 @@
 //!
 //! On a busy key, loads keep overlapping. But a value that comes more often than there are outdated loads has been loaded since
 //! the purge, and stays.
+//!
+//! A client that reads twice, or merges its loads, gets more nils than it runs loads. Once a rule knows that, the surplus is dropped
+//! before each write, and the writes are paired with the remaining loads in their order.
 
 use super::LOAD_MS_MAX;
 
@@ -210,6 +213,7 @@ pub struct OpenMiss {
     ended: Vec<OpenLoad>,
     doubt: Option<Doubt>,
     pub(crate) round: MissRound,
+    fill_ms_max: u64,
     /// What the last write was, until someone takes it.
     pub last_answer: Option<Answer>,
     pub fill: Option<CollectionFill>,
@@ -276,6 +280,14 @@ impl OpenMiss {
             ..Answer::default()
         };
         answer.is_for_others = own.is_none() && self.loads.iter().any(|load| load.client != 0);
+        // A second read may have been another caller's after all.
+        let is_reread = |ended: &&OpenLoad| ended.kind == NilKind::Reread && ended.is_trusted();
+        for ended in self.ended.iter().filter(is_reread) {
+            answer.ends_load = true;
+            if ended.client == client {
+                answer.own_ms.get_or_insert(now_ms.saturating_sub(ended.since_ms));
+            }
+        }
         let unknown = || self.newest(|load| load.client == 0 && load.is_trusted());
         let at = own.or_else(unknown).or_else(|| self.newest(|_| true));
         self.ended.retain(|ended| ended.client != client);
@@ -289,6 +301,7 @@ impl OpenMiss {
         if self.round.writes == 0 {
             self.round.took_ms = now_ms.saturating_sub(self.round.first_miss_ms);
             self.round.own_ms = answer.own_ms;
+            self.fill_ms_max = self.fill_ms_max.max(self.round.took_ms);
         }
         self.round.writes += 1;
         self.discarded_integer = None;
@@ -307,15 +320,26 @@ impl OpenMiss {
         nils
     }
 
-    /// Turns the nils of a source that runs one load at a time into one load of the connection that is about to write. That load
-    /// is outdated if any of them is. Returns whether there was a nil.
-    pub fn merge(&mut self, source: NilSource, client: u64, now_ms: u64) -> bool {
+    /// The misses of the latest round and its writes, if a write now may belong to it.
+    pub fn recent_counts(&self, now_ms: u64) -> (u64, u64) {
+        if self.round.expects_writes(now_ms) { (self.round.misses, self.round.writes) } else { (0, 0) }
+    }
+
+    /// Keeps only the oldest nils of a source that runs at most `loads_max` loads at a time. The first becomes the load of the
+    /// connection that is about to write. Returns whether there was a nil.
+    pub fn limit_loads(&mut self, source: NilSource, loads_max: u32, client: u64, now_ms: u64) -> bool {
         self.forget_ended(now_ms);
         self.ended.retain(|ended| !source.has(ended));
         let Some(at) = self.loads.iter().position(|load| source.has(load)) else { return false };
-        let oldest = self.loads[at];
-        self.loads.retain(|load| !source.has(load));
-        self.loads.insert(at, OpenLoad { client, kind: NilKind::Load, count: 1, ..oldest });
+        let first = OpenLoad { client, kind: NilKind::Load, count: 1, ..self.loads[at] };
+        self.loads[at].count -= 1;
+        let mut left = loads_max.saturating_sub(1);
+        for load in self.loads.iter_mut().filter(|load| source.has(load)) {
+            *load = OpenLoad { client: 0, kind: NilKind::Load, count: load.count.min(left), ..*load };
+            left -= load.count;
+        }
+        self.loads.insert(at, first);
+        self.loads.retain(|load| load.count > 0);
         let untrusted = self.loads.iter().filter(|load| !load.is_trusted());
         let owed_max = untrusted.fold(0_u32, |sum, load| sum.saturating_add(load.count));
         if let Some(doubt) = &mut self.doubt {
@@ -327,6 +351,11 @@ impl OpenMiss {
     /// How long the first of the latest loads took, if its connection has brought the write.
     pub fn first_load_ms(&self) -> Option<u64> {
         self.round.own_ms
+    }
+
+    /// The longest time from a miss to the first write after it, on whichever connection.
+    pub fn fill_ms_max(&self) -> u64 {
+        self.fill_ms_max
     }
 
     /// Ends the loads that another's write had overtaken long before this time. Their callers have most likely read the key again,
@@ -390,10 +419,11 @@ impl OpenMiss {
     /// Counts a write that [`OpenMiss::is_outdated`], and that is not stored.
     pub fn discard(&mut self, client: Option<u64>, now_ms: u64) {
         self.forget_ended(now_ms);
-        self.last_answer = Some(Answer { ends_load: !self.loads.is_empty(), is_discarded: true, ..Answer::default() });
         let is_certain = self.trust_in(client, now_ms).is_some();
         let own = self.loads.iter().position(|load| !load.is_trusted() && Some(load.client) == client);
-        if let Some(at) = own.or_else(|| self.loads.iter().position(|load| !load.is_trusted())) {
+        let at = own.or_else(|| self.loads.iter().position(|load| !load.is_trusted()));
+        self.last_answer = Some(self.discarded_answer(at.map(|at| self.loads[at]), now_ms));
+        if let Some(at) = at {
             if is_certain {
                 self.end(at);
             } else {
@@ -425,6 +455,8 @@ impl OpenMiss {
         let may_be_newer = is_lent && self.open_loads(now_ms).any(|load| load.is_trusted());
         let is_outdated = self.has_ended_outdated(client, now_ms) && !may_be_newer;
         if is_outdated {
+            let ended = self.ended.iter().find(|ended| ended.client == client).copied();
+            self.last_answer = Some(self.discarded_answer(ended, now_ms));
             self.ended.retain(|ended| ended.client != client);
         }
         is_outdated
@@ -436,6 +468,16 @@ impl OpenMiss {
         self.load_count(now_ms) > own
             || self.ended.iter().any(|ended| ended.client != client)
             || self.is_in_doubt(now_ms)
+    }
+
+    /// Describes a discarded write that is taken for the end of this load.
+    fn discarded_answer(&self, load: Option<OpenLoad>, now_ms: u64) -> Answer {
+        Answer {
+            ends_load: !self.loads.is_empty(),
+            own_ms: load.map(|load| now_ms.saturating_sub(load.since_ms)),
+            is_discarded: true,
+            ..Answer::default()
+        }
     }
 
     fn is_write_owed(&self, doubt: &Doubt, now_ms: u64) -> bool {

@@ -256,6 +256,10 @@ impl Stripe {
         }
         self.open_misses.prune_if_due(now_ms);
         let miss = self.open_misses.get(db, key.place)?;
+        if context.client_id == 0 && miss.has_rule() {
+            // The value comes from another site, so the loads here go on.
+            return None;
+        }
         let is_in_time = miss.round.expects_writes(now_ms);
         let answer = miss.answer(context.client_id, now_ms);
         let round = &mut miss.round;

@@ -2,16 +2,21 @@
 
 use super::*;
 
+const WRITE: LoaderWrite =
+    LoaderWrite { key_hash: 7, nils: 0, turns: 0, took_ms: 5, is_surplus: false, is_in_doubt: false };
+
 /// Plays nils (n), second nils of a connection (s), writes (w) and pauses of a second (.) for one key. A write answers all nils before
 /// it.
 fn play(events: &str) -> LoadHabit {
-    const UNREAD: LoaderWrite = LoaderWrite { key_hash: 7, nils: 0, turns: 0, took_ms: 5, is_in_doubt: false };
     let mut habits = LoadHabits::default();
     let mut now_ms = 0;
-    let mut write = UNREAD;
+    let mut write = WRITE;
     for event in events.chars() {
         match event {
-            'w' => habits.count_write(1, std::mem::replace(&mut write, UNREAD), now_ms),
+            'w' => {
+                write.is_surplus = write.nils == 1;
+                habits.count_write(1, std::mem::replace(&mut write, WRITE), now_ms);
+            }
             '.' => now_ms += 1000,
             _ => {
                 write.nils += 1;
@@ -25,12 +30,12 @@ fn play(events: &str) -> LoadHabit {
 }
 
 #[test]
-fn two_loads_with_several_nils_and_one_write_each_are_serial() {
-    for events in ["nsw.nsw.", "nnwnnw.", "nnw.nnw.w"] {
-        assert!(play(events).is_serial(), "{events}");
+fn two_loads_in_a_row_with_two_nils_for_each_write_make_a_habit() {
+    for (events, loaders) in [("nsw.nsw.", 1), ("nnwnnw.", 1), ("nnw.nnw.w", 1), ("nnw.nnw.nnnnww", 2)] {
+        assert!(play(events).rereads() && play(events).loaders() == loaders, "{events}");
     }
-    for events in ["nnwnnw", "nnnnnw.", "nnnnn.", "nnw.nw.nnw.", "nnww.nnww.", "nnw.nnw.nw", "nnw.nnw.nnnnww"] {
-        assert!(!play(events).is_serial(), "{events}");
+    for events in ["nnwnnw", "nnnnnw.", "nnnnn.", "nnw.nw.nnw.", "nnww.nnww.", "nnw.nnw.nw", "nnw.nnw.nnnww"] {
+        assert!(!play(events).rereads(), "{events}");
     }
 }
 
@@ -44,7 +49,7 @@ fn a_pool_has_more_turns_than_writes_and_no_newer_connections() {
         ("nnnnww.", 0, true),
         ("nnnnww.nnnww", 0, false),
     ] {
-        assert_eq!(play(events).rereads_in_pool(connected_ms), is_pool, "{events}");
+        assert_eq!(play(events).has_waited_since(connected_ms), is_pool, "{events}");
     }
 }
 
@@ -52,7 +57,7 @@ fn a_pool_has_more_turns_than_writes_and_no_newer_connections() {
 fn few_rules_are_remembered() {
     let mut habits = LoadHabits::default();
     for rule_id in 1..=1000 {
-        habits.count_write(rule_id, LoaderWrite { key_hash: 7, nils: 2, turns: 1, took_ms: 5, is_in_doubt: false }, 0);
+        habits.count_write(rule_id, LoaderWrite { nils: 2, ..WRITE }, 0);
     }
     assert!(habits.get(1000, 0).is_some() && habits.get(1000 - RULES_MAX, 0).is_none());
 }

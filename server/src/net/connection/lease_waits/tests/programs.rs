@@ -333,6 +333,18 @@ fn processes_of_one_host_that_read_twice_do_not_wait_for_themselves() {
     }
 }
 
+/// The nils of one herd may still count as loads when the next edit comes.
+#[test]
+fn quick_edits_cost_processes_of_one_host_no_further_loads_once_each_has_callers() {
+    for connections in CONNECTIONS {
+        let [control, leased] = Simulation::pair(3, connections, Loader::Rechecked, 1).map(|mut simulation| {
+            simulation.herds(24, 200, 24_000);
+            simulation.herds(24, 200, 4000)
+        });
+        assert!(leased.loads <= control.loads && leased.slowest_ms < 2 * LOAD_MS, "{connections:?}: {leased:?}");
+    }
+}
+
 #[test]
 fn uncontended_misses_prepare_a_shared_connection_for_its_first_herd() {
     let [_, mut leased] = Simulation::pair(1, Connections::Shared, Loader::Rechecked, 1);
@@ -379,6 +391,22 @@ fn an_edit_during_a_load_costs_a_process_that_reads_twice_one_more_load() {
         });
         assert!(control.old_results > 0 && leased.old_results == 0, "{connections:?}: {leased:?}, {control:?}");
         assert!(leased.loads == 10 && leased.slowest_ms < 2 * LOAD_MS + 20, "{connections:?}: {leased:?}");
+    }
+}
+
+#[test]
+fn an_edit_during_a_load_costs_each_process_of_a_host_about_one_more_load() {
+    for connections in [Connections::Stack, Connections::Ring] {
+        for loader in [Loader::Merged, Loader::Rechecked] {
+            let [control, leased] = Simulation::pair(3, connections, loader, 1).map(|mut simulation| {
+                simulation.stream(12_000);
+                simulation.stream(10_000)
+            });
+            assert!(
+                leased.old_results < control.old_results / 4 && leased.loads <= 5 * 7,
+                "{connections:?} {loader:?}: {leased:?}, {control:?}"
+            );
+        }
     }
 }
 
