@@ -34,19 +34,18 @@ fn collection_len(keys: &LockedKeys<'_>, key: Key<'_>) -> Option<u64> {
     Some(keys.entry(key)?.object()?.len() as u64)
 }
 
-/// Whether the running write has answered a miss with an outdated value.
-fn is_discarded_load(keys: &mut LockedKeys<'_>, key: Key<'_>) -> bool {
-    let answer = keys.open_miss(key).and_then(|miss| miss.last_answer.take());
-    answer.is_some_and(|answer| answer.is_discarded && answer.ends_load)
+/// Whether the running write was discarded, and would have been a fill. `existed` says that it has removed a value.
+fn is_discarded_fill(keys: &mut LockedKeys<'_>, key: Key<'_>, existed: bool) -> bool {
+    let Some(miss) = keys.open_miss(key) else { return false };
+    let Some(answer) = miss.last_answer.filter(|answer| answer.is_discarded) else { return false };
+    // Loads that overlap take about the same time.
+    if existed { answer.own_ms.is_some_and(|own_ms| own_ms < 2 * miss.fill_ms_max()) } else { answer.ends_load }
 }
 
 impl Sites {
     /// Looks at a key before a write. The length of a collection serves as its digest.
     pub fn admit_invalidating(&self, cx: &mut Ctx<'_>, write: &Write<'_>) -> KeyBefore {
         let Write { db, key, operation, .. } = *write;
-        if let Some(miss) = cx.store.open_miss(key) {
-            miss.last_answer = None;
-        }
         let state = cx.store.peek(key).map(state_of);
         let is_write = operation == KeyOperation::Write;
         let digest = match cx.command.group.is_on_collections() {
@@ -75,8 +74,8 @@ impl Sites {
                 end_fill(commit.keys.open_miss(key), None);
                 !exists
             }
-            // It would have been a fill. If it crossed, the sites would outdate each other's loads forever.
-            _ if !existed && !exists && is_discarded_load(commit.keys, key) => false,
+            // If it crossed, the sites would outdate each other's loads forever.
+            _ if !exists && is_discarded_fill(commit.keys, key, existed) => false,
             // It might have changed the value that another site has.
             _ if !exists => operation != KeyOperation::Fill,
             _ if !commit.is_changed => false,

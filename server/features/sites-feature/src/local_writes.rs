@@ -135,6 +135,9 @@ impl WriteSubscriber for Sites {
         }
         let Some(rule) = rule_of(cx.engine, name_of(db, key)) else { return Ok(()) };
         STATED.set(reads_destination(cx, key).then_some(StatedIntent::Partial));
+        if let Some(miss) = cx.store.open_miss(key) {
+            miss.last_answer = None;
+        }
         if rule.mode == SiteMode::Invalidate {
             write.before = Some(self.admit_invalidating(cx, write));
             return Ok(());
@@ -296,6 +299,9 @@ impl Sites {
             change.edit = Edit::Partial;
         }
         let Some(new) = commit.keys.entry(key).map(state_of) else {
+            if commit.keys.open_miss(key).and_then(|miss| miss.last_answer).is_some_and(|answer| answer.is_discarded) {
+                change.edit = Edit::Discarded;
+            }
             if old.is_some() || operation == KeyOperation::Delete {
                 let metadata = self.site.deleted(&change, prefix_len);
                 metadata.iter().for_each(|metadata| records::with_command(commit.engine, metadata, record_also));

@@ -143,6 +143,9 @@ pub trait LockedKey {
     /// Removes the value, even a stale one, and ends the lease.
     fn remove(&mut self);
 
+    /// Like [`LockedKey::remove`], but the values of running loads stay valid.
+    fn withdraw(&mut self);
+
     /// Ends the lease as [`LockedKey::remove`] does, and keeps the value.
     fn outdate_loads(&mut self);
 

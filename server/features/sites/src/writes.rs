@@ -24,6 +24,8 @@ pub enum Edit {
     LongerTtl,
     /// A shorter TTL, or any TTL of fields.
     OtherTtl,
+    /// The new value may be outdated, so the key has neither that nor the old one.
+    Discarded,
 }
 
 /// A change of one key.
@@ -102,7 +104,7 @@ impl Site {
         let revised = old.revised(if self.may_have_missed(write.slot, old) { 0 } else { write.now_ms }, self.number);
         match write.edit {
             Edit::LongerTtl => Some(old),
-            Edit::Whole => revised.map(|version| version.completed(self.number)),
+            Edit::Whole | Edit::Discarded => revised.map(|version| version.completed(self.number)),
             Edit::Partial | Edit::OtherTtl => revised,
         }
     }
@@ -128,7 +130,8 @@ impl Site {
 
     /// A command has deleted a key, or would have if it had existed. Its rule has a prefix of `prefix_len` bytes.
     pub fn deleted<'a>(&self, write: &KeyWrite<'a>, prefix_len: u16) -> Option<Metadata<'a>> {
-        let emptied = write.old.map(|old| old.version).filter(|old| self.may_lack_parts(write, *old));
+        let spares_later = |old: &Version| write.edit == Edit::Discarded || self.may_lack_parts(write, *old);
+        let emptied = write.old.map(|old| old.version).filter(spares_later);
         let bound = emptied.map_or_else(|| Version::of(self.next_stamp(write)), Version::beyond_revisions);
         let kind = TombstoneKind { is_deletion: emptied.is_none(), is_binding: true, prefix_len };
         self.bury(Tombstone { key: write.key, slot: write.slot, kind, bound }, ALL_SITES)

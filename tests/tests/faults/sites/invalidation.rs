@@ -283,10 +283,74 @@ fn a_discarded_write_that_replaces_a_value_crosses() {
     east.check("GET product:1", "nil");
     later.check("DEL product:1", "0");
     sites.settle();
+    let began = std::time::Instant::now();
     fill(&mut later, "product:1", "");
+    // A load would have ended by now.
+    std::thread::sleep(2 * began.elapsed() + std::time::Duration::from_millis(50));
     fill(&mut west, "product:1", "");
     east.check("SET product:1 changed", "OK");
     wait_for(&mut west, "EXISTS product:1", "0");
+}
+
+#[test]
+fn a_replicated_value_that_a_discarded_write_removes_leaves_other_loads_valid() {
+    let sites = TwoSites::start(&[]);
+    sites.set_session_rule("lease on lease-time 1h lease-wait 1ms");
+    let [mut east, mut west] = sites.clients();
+    let mut slow = sites.nodes.client(EAST);
+    west.check("GET session:1", "nil");
+    east.check("DEL session:1", "0");
+    east.check("GET session:1", "nil");
+    slow.check("GET session:1", "nil");
+    east.check("SET session:1 new", "OK");
+    sites.settle();
+    west.check("SET session:1 old", "OK");
+    sites.settle();
+    east.check("EXISTS session:1", "0");
+    slow.check("SET session:1 newer", "OK");
+    sites.settle();
+    for client in [&mut east, &mut west] {
+        client.check("GET session:1", "newer");
+    }
+}
+
+#[test]
+fn the_value_of_another_site_is_not_taken_for_that_of_a_load_here() {
+    let sites = TwoSites::start(&[]);
+    sites.set_session_rule("lease on lease-time 1h");
+    let [mut east, mut west] = sites.clients();
+    east.check("GET session:1", "nil");
+    east.check("DEL session:1", "0");
+    east.check("SET session:1 old", "OK");
+    east.check("GET session:1", "nil");
+    sites.settle();
+    west.check("SET session:1 first", "OK");
+    sites.settle();
+    east.check("SET session:1 second", "OK");
+    sites.settle();
+    east.check("GET session:1", "second");
+    west.check("GET session:1", "second");
+}
+
+/// A pool may lend a connection to several callers that miss a key, and to any of them for its write.
+#[test]
+fn each_nil_of_a_pool_may_have_its_fill() {
+    let sites = TwoSites::start(&[]);
+    let [mut east, mut west] = sites.clients();
+    let mut other = sites.nodes.client(EAST);
+    east.check("CACHE.RULE SET product: lease on lease-time 1h lease-wait 1ms", "OK");
+    fill(&mut west, "product:1", "");
+    east.check_all(&["GET product:1"; 3], "nil");
+    east.check_all(&["SET product:1 v"; 3], "OK");
+    east.check("GET product:2", "nil");
+    other.check("GET product:2", "nil");
+    west.check("DEL product:2", "0");
+    fill(&mut west, "product:2", "");
+    sites.settle();
+    east.check_all(&["SET product:2 old"; 2], "OK");
+    sites.settle();
+    west.check("EXISTS product:1 product:2", "2");
+    east.check("EXISTS product:2", "0");
 }
 
 #[test]

@@ -19,6 +19,7 @@ use larder_operations::writes::OwnWrite;
 use larder_operations::{key_events, loads};
 use larder_persist::rdb::file_write::{TAG_LEN_MAX, TAGS_MAX};
 use larder_persist::rdb::{self, RdbLimits, RdbValue, RdbVersion};
+use larder_rules::LoadLease;
 use larder_sites::{KeyState, LockedKey, Metadata, Value};
 use larder_store::{CacheEntry, Eviction, Key, LockedKeys, MemcachedMeta, NewValue, ValueRef, WriteTime};
 use larder_types::hash::ExpiryUpdate;
@@ -337,9 +338,23 @@ impl LockedKey for SiteKey<'_> {
         }
     }
 
+    fn withdraw(&mut self) {
+        let engine = self.all.engine;
+        let db = self.keys.db();
+        let key = self.key;
+        self.keys.notify_listener();
+        let earlier_purge_ms = engine.key_watchers.with_lease(key.place.stripe(), db, key.bytes, LoadLease::take_purge);
+        self.remove();
+        self.keys.notify_listener();
+        engine.key_watchers.with_lease(key.place.stripe(), db, key.bytes, |lease| {
+            lease.take_purge();
+            lease.end(earlier_purge_ms.flatten())
+        });
+    }
+
     fn outdate_loads(&mut self) {
         if !self.is_local {
-            loads::outdate_key(self.all.engine, self.db, self.key);
+            loads::outdate_key(self.all.engine, self.keys.db(), self.key);
         }
     }
 

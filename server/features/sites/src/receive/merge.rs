@@ -46,7 +46,7 @@ impl Site {
         // Sites that have forgotten a tombstone must not pass it round forever.
         let metadata = self.bury(tombstone, if removes || theirs.kind.is_binding { !(1 << from) } else { 0 });
         if removes || locked.state().is_none() && metadata.is_some() {
-            locked.remove();
+            if theirs.kind.is_deletion { locked.remove() } else { locked.withdraw() }
         } else if theirs.kind.is_deletion && metadata.is_some() {
             locked.outdate_loads();
         }

@@ -350,6 +350,10 @@ impl LockedKey for NodeKey<'_> {
         self.node.put(self.name, None);
     }
 
+    fn withdraw(&mut self) {
+        self.remove();
+    }
+
     fn outdate_loads(&mut self) {
         self.node.outdated.borrow_mut().push(self.name.to_vec());
     }
