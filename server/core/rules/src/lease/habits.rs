@@ -3,14 +3,17 @@
 //! With double-checked locking, a caller that gets nil takes a mutex and reads again before it loads. To the server, that read is
 //! another caller's. If it waits for the lease, the loader waits for itself. And after a purge, each nil would owe a write.
 //!
-//! Such a client gets at least two nils for each of its writes. Others break that rule with nearly every load, which ends the habit
-//! at once. A write that is missing may only be late, so one key is watched until its loads are over.
+//! Such a client gets at least two nils for each of its writes. Others break that rule with nearly every load. Duplicate loads end
+//! the habit at once. A write that is missing may only be late, so one key is watched until its loads are over.
 
 #[cfg(test)]
 mod tests;
 
 /// How many loads in a row make a habit. One may be an ordinary load that follows a failed one.
 const LOADS_MIN: u32 = 2;
+
+/// How many loads in a row with a single nil end a habit. A program may load some of its keys in another way.
+const PLAIN_LOADS_MAX: u32 = 8;
 
 /// For how long after a write the loads that ran beside it are expected to end. In between, it is as long as its own took.
 const WATCH_MS_MIN: u64 = 1000;
@@ -57,6 +60,8 @@ pub struct LoadHabit {
     rule_id: usize,
     /// The loads in a row that had two nils or more.
     loads: u32,
+    /// The loads with a single nil since then.
+    plain_loads: u32,
     loaders: u32,
     /// When it last had more turns than writes.
     waited_ms: Option<u64>,
@@ -92,6 +97,7 @@ impl LoadHabit {
         }
         if watched.has_two_nils_per_write() {
             self.loads = self.loads.saturating_add(watched.writes);
+            self.plain_loads = 0;
             if watched.first.turns > watched.writes {
                 self.waited_ms = Some(watched.since_ms);
             }
@@ -101,6 +107,10 @@ impl LoadHabit {
     fn count_write(&mut self, write: LoaderWrite, now_ms: u64) {
         self.end_watch_if_due(now_ms);
         let mut ends_habit = write.is_surplus && !write.is_in_doubt;
+        if ends_habit && write.nils == 1 && self.rereads() {
+            self.plain_loads += 1;
+            ends_habit = self.plain_loads >= PLAIN_LOADS_MAX;
+        }
         match &mut self.watched {
             Some(watched) if watched.first.key_hash == write.key_hash => {
                 watched.writes += 1;

@@ -486,12 +486,14 @@ fn a_lone_client_that_reads_twice_refreshes_a_stale_value() {
 
 #[test]
 fn a_client_that_reads_twice_is_known_only_until_it_loads_otherwise() {
-    for (reads, writes) in [(1, 1), (3, 3)] {
+    for (keys, callers) in [(8, 1), (1, 3)] {
         let mut shared = rereading("lease on");
         // Another key is being watched.
         shared.check(&["GET hot:c", "GET hot:c", "SET hot:c v"], "$-1 $-1 +OK");
-        shared.check(&vec!["GET hot:1"; reads], &times("$-1", reads));
-        shared.check(&vec!["SET hot:1 v"; writes], &times("+OK", writes));
+        for key in 0..keys {
+            shared.check(&vec![format!("GET hot:plain:{key}").as_str(); callers], &times("$-1", callers));
+            shared.check(&vec![format!("SET hot:plain:{key} v").as_str(); callers], &times("+OK", callers));
+        }
         shared.check(&["GET hot:2"; 3], "$-1");
     }
 }

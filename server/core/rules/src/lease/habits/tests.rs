@@ -34,9 +34,16 @@ fn two_loads_in_a_row_with_two_nils_for_each_write_make_a_habit() {
     for (events, loaders) in [("nsw.nsw.", 1), ("nnwnnw.", 1), ("nnw.nnw.w", 1), ("nnw.nnw.nnnnww", 2)] {
         assert!(play(events).rereads() && play(events).loaders() == loaders, "{events}");
     }
-    for events in ["nnwnnw", "nnnnnw.", "nnnnn.", "nnw.nw.nnw.", "nnww.nnww.", "nnw.nnw.nw", "nnw.nnw.nnnww"] {
+    for events in ["nnwnnw", "nnnnnw.", "nnnnn.", "nnw.nw.nnw.", "nnww.nnww.", "nnw.nnw.nnnww"] {
         assert!(!play(events).rereads(), "{events}");
     }
+}
+
+#[test]
+fn a_habit_outlasts_a_few_loads_with_a_single_nil() {
+    let plain = |count| "nw".repeat(count);
+    assert!(play(&format!("nnw.nnw.{0}nnw.{0}", plain(7))).rereads());
+    assert!(!play(&format!("nnw.nnw.{}", plain(8))).rereads());
 }
 
 #[test]
