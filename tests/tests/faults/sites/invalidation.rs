@@ -280,12 +280,12 @@ fn a_discarded_write_that_replaces_a_value_crosses() {
     let [mut east, mut west] = sites.clients();
     let mut later = sites.nodes.client(EAST);
     east.check("CACHE.RULE SET product: lease on lease-time 1h", "OK");
+    let began = std::time::Instant::now();
     east.check("GET product:1", "nil");
     later.check("DEL product:1", "0");
     sites.settle();
-    let began = std::time::Instant::now();
     fill(&mut later, "product:1", "");
-    // A load would have ended by now.
+    // A load ends within twice the time from the first miss to the fill.
     std::thread::sleep(2 * began.elapsed() + std::time::Duration::from_millis(50));
     fill(&mut west, "product:1", "");
     east.check("SET product:1 changed", "OK");
