@@ -64,7 +64,9 @@ impl Turns {
 
     /// Ends the round if it is in its last interval.
     pub(super) fn end_last_wait(&mut self, now_ms: u64, request: &LeaseRequest, usual_ms: Option<u64>) {
-        let is_last = |since_ms: u64| now_ms >= since_ms + turn_ms(TURNS - 1, request, usual_ms);
+        // A short `lease-wait-max` cuts the last intervals off.
+        let last_ms = turn_ms(TURNS - 1, request, usual_ms).min(request.wait_ms / 2);
+        let is_last = |since_ms: u64| now_ms >= since_ms + last_ms;
         if request.is_gradual && self.loaders.len() >= TURNS && self.since_ms.is_some_and(is_last) {
             self.since_ms = Some(now_ms.saturating_sub(turn_ms(TURNS, request, usual_ms)));
         }

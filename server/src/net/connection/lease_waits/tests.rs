@@ -511,7 +511,15 @@ fn a_load_after_failed_ones_leaves_the_next_herd_protected() {
 /// Other waits of the host make its probes for a full pool come early.
 #[test]
 fn a_lone_reader_of_a_key_that_is_never_set_waits_four_times_at_most() {
-    let mut lone = SharedConnection::new("lease on");
+    for rule in ["lease on", "lease on lease-wait-max 400ms", "lease on lease-wait-max 200ms"] {
+        let waits = waits_of_lone_reader(rule);
+        assert!((1..=4).contains(&waits), "{rule}: {waits}");
+    }
+}
+
+/// How often it waits for a key, while other connections of its host wait for another.
+fn waits_of_lone_reader(rule: &str) -> usize {
+    let mut lone = SharedConnection::new(rule);
     lone.other.check("CACHE.RULE SET slow: lease on lease-wait 9s", "+OK");
     lone.other.check("GET slow:1", "$-1");
     let mut others: Vec<_> = (0..9).map(|_| SharedConnection::beside(lone.other.connect())).collect();
@@ -525,7 +533,7 @@ fn a_lone_reader_of_a_key_that_is_never_set_waits_four_times_at_most() {
         }
         lone.pass(11);
     }
-    assert!((1..=4).contains(&waits), "{waits}");
+    waits
 }
 
 #[test]
