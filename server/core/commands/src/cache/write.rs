@@ -251,9 +251,12 @@ fn apply_rule(
 
 /// How a value is kept that expires at `expiry_ms`, if ever, and took `cost_ms` to load.
 fn retention_until(expiry_ms: Option<u64>, policy: &RulePolicy, now: u64, cost_ms: u64) -> Retention {
-    // A value without a TTL needs the time for a soft TTL, and so that the rule applies to a later `EXPIRE`.
-    let has_write_time =
-        expiry_ms.is_some() || policy.soft_ttl.is_some() || policy.ttl_jitter > 0 || !policy.stale_time_max().is_zero();
+    // A value without a TTL needs the time for a soft TTL, and so that a later `EXPIRE` does not make it look like a lock.
+    let has_write_time = expiry_ms.is_some()
+        || policy.lease
+        || policy.ttl_jitter > 0
+        || policy.soft_ttl.is_some()
+        || !policy.stale_time_max().is_zero();
     let grace_ms = expiry_ms.map_or(0, |expiry| policy.grace_ms(expiry.saturating_sub(now)));
     let meta = if has_write_time { CacheMeta::new(grace_ms, cost_ms) } else { CacheMeta::default() };
     Retention { expiry_ms, meta, has_write_time, has_version: policy.has_versions() }

@@ -783,3 +783,16 @@ fn a_write_overtakes_no_script_without_declared_keys() {
     shared.check(&["GET hot:1", "EVAL redis.call('set','hot:1','a') 0", "SET hot:1 b"], "$-1 $-1 +OK");
     shared.other.check("GET hot:1", "$1 b");
 }
+
+/// Django's `set_many` writes that way.
+#[test]
+fn a_value_that_gets_its_ttl_afterwards_is_not_taken_for_a_lock() {
+    let mut old = SharedConnection::new("lease on");
+    old.check(&["GET hot:1"], "$-1");
+    old.other.check("DEL hot:1", ":0");
+    old.other.check("GET hot:1", "$-1");
+    old.other.check("SET hot:1 new", "+OK");
+    old.other.check("EXPIRE hot:1 300", ":1");
+    old.check(&["SET hot:1 old EX 300"], "+OK");
+    old.other.check("EXISTS hot:1", ":0");
+}
