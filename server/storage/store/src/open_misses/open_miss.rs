@@ -12,7 +12,8 @@
 //!
 //! Each outdated load owes one write. A write of the last kind may as well have been B's. So B's load is no longer trusted, and
 //! owes a write too. That debt grows only once, because a load that finds no row never writes, and its key would stay empty. While
-//! the outdated loads are young, and for a limited number of writes, every untrusted load is waited for.
+//! the outdated loads are young, and for a limited number of writes, every untrusted load is waited for. A later purge does not make
+//! a load young again that may have been left over since then.
 //!
 //! On a busy key, loads keep overlapping. But a value that comes more often than there are outdated loads has been loaded since
 //! the purge, and stays.
@@ -94,11 +95,22 @@ pub struct OpenLoad {
     /// How many reads it stands for.
     count: u32,
     trust: Trust,
+    /// Since when the key has had this many open loads. A load that never writes shows in that, whichever are taken for ended.
+    standing_ms: u64,
 }
 
 impl OpenLoad {
     pub fn new(client: u64, since_ms: u64) -> OpenLoad {
-        OpenLoad { client, host: None, since_ms, token: None, kind: NilKind::Load, count: 1, trust: Trust::Trusted }
+        OpenLoad {
+            client,
+            host: None,
+            since_ms,
+            token: None,
+            kind: NilKind::Load,
+            count: 1,
+            trust: Trust::Trusted,
+            standing_ms: since_ms,
+        }
     }
 
     fn is_trusted(&self) -> bool {
@@ -381,7 +393,9 @@ impl OpenMiss {
             doubt.value_count = 0;
         }
         let Some(since_ms) = self.loads.iter().map(|load| load.since_ms).max() else { return };
-        let owed_before = self.doubt.as_ref().map_or(0, |doubt| doubt.owed_writes);
+        // A value has stayed in spite of the debt. If that lived on, each further purge would renew it.
+        let is_waived = self.round.writes > 0;
+        let owed_before = if is_waived { 0 } else { self.doubt.as_ref().map_or(0, |doubt| doubt.owed_writes) };
         let owed_writes = (owed_before + self.distrust(None, Trust::Outdated)).min(2 * OWED_WRITES_MAX);
         let outdated_loads = self.loads.iter().chain(&self.ended).map(|load| u64::from(load.count)).sum();
         self.doubt = Some(Doubt { since_ms, owed_writes, outdated_loads, ..Doubt::default() });
@@ -423,12 +437,12 @@ impl OpenMiss {
         let own = self.loads.iter().position(|load| !load.is_trusted() && Some(load.client) == client);
         let at = own.or_else(|| self.loads.iter().position(|load| !load.is_trusted()));
         self.last_answer = Some(self.discarded_answer(at.map(|at| self.loads[at]), now_ms));
-        if let Some(at) = at {
-            if is_certain {
-                self.end(at);
-            } else {
-                self.close(at);
-            }
+        match at {
+            Some(at) if is_certain => self.end(at),
+            Some(at) => self.close(at),
+            // Otherwise, a load that has written would stay open.
+            None if !self.loads.is_empty() => self.close(0),
+            None => {}
         }
         // A connection with loads of its own brings the value of one of these.
         let doubted_client = own.and(client);
@@ -450,10 +464,10 @@ impl OpenMiss {
     }
 
     /// Like [`OpenMiss::has_ended_outdated`], for a write, which counts once. A connection that `is_lent` to other callers more
-    /// likely brings the value of a newer load, if one is open.
+    /// likely brings the value of an open load, if there is one.
     pub fn take_ended_outdated(&mut self, client: u64, is_lent: bool, now_ms: u64) -> bool {
-        let may_be_newer = is_lent && self.open_loads(now_ms).any(|load| load.is_trusted());
-        let is_outdated = self.has_ended_outdated(client, now_ms) && !may_be_newer;
+        let may_be_of_open_load = is_lent && self.has_loads(now_ms);
+        let is_outdated = self.has_ended_outdated(client, now_ms) && !may_be_of_open_load;
         if is_outdated {
             let ended = self.ended.iter().find(|ended| ended.client == client).copied();
             self.last_answer = Some(self.discarded_answer(ended, now_ms));
@@ -481,9 +495,12 @@ impl OpenMiss {
     }
 
     fn is_write_owed(&self, doubt: &Doubt, now_ms: u64) -> bool {
-        let is_young = now_ms.abs_diff(doubt.since_ms) < self.rule.load_ms_max / YOUNG_DIVISOR
-            && doubt.discards < YOUNG_DISCARDS_MAX;
-        doubt.owed_writes > 0 || is_young && self.open_loads(now_ms).any(|load| !load.is_trusted())
+        let is_young = |since_ms: u64| now_ms.abs_diff(since_ms) < self.rule.load_ms_max / YOUNG_DIVISOR;
+        let is_awaited = |load: &OpenLoad| !load.is_trusted() && is_young(load.standing_ms);
+        doubt.owed_writes > 0
+            || is_young(doubt.since_ms)
+                && doubt.discards < YOUNG_DISCARDS_MAX
+                && self.open_loads(now_ms).any(is_awaited)
     }
 
     /// Once no write is owed, only as many loads stay untrusted as the purge has outdated. Each costs a value that has stayed.
@@ -612,7 +629,10 @@ impl OpenMiss {
     fn close(&mut self, at: usize) {
         self.loads[at].count -= 1;
         if self.loads[at].count == 0 {
-            self.loads.remove(at);
+            let mut standing_ms = self.loads.remove(at).standing_ms;
+            for later in &mut self.loads[at..] {
+                standing_ms = std::mem::replace(&mut later.standing_ms, standing_ms);
+            }
         }
     }
 

@@ -79,6 +79,10 @@ struct World {
     version: u64,
     /// Whether each load has another value, as pages with a timestamp do.
     has_timestamps: bool,
+    /// By how much a load may be quicker than [`LOAD_MS`].
+    spread_ms: u64,
+    /// Whether the next load ends without a write.
+    fails_next_load: bool,
     running_calls: usize,
     tally: Tally,
 }
@@ -97,15 +101,18 @@ fn version_of(value: &str) -> u64 {
 
 impl Process {
     fn new(node: &TestClient, connections: Connections, loader: Loader) -> Process {
-        let size = if connections == Connections::Shared { 1 } else { 12 };
-        let connect = |_| Socket {
-            connection: SharedConnection::beside(node.connect()),
-            calls: VecDeque::new(),
-            received: String::new(),
-        };
-        let sockets = (0..size).map(connect).collect();
-        let free = (0..size).collect();
-        Process { connections, loader, sockets, free, unsent: VecDeque::new(), loading: Vec::new(), followers: None }
+        let (sockets, free, unsent, loading) = Default::default();
+        let mut process = Process { connections, loader, sockets, free, unsent, loading, followers: None };
+        process.add_sockets(node, if connections == Connections::Shared { 1 } else { 12 });
+        process
+    }
+
+    fn add_sockets(&mut self, node: &TestClient, count: usize) {
+        for _ in 0..count {
+            self.free.push_back(self.sockets.len());
+            let connection = SharedConnection::beside(node.connect());
+            self.sockets.push(Socket { connection, calls: VecDeque::new(), received: String::new() });
+        }
     }
 
     fn tick(&mut self, world: &mut World) {
@@ -166,7 +173,10 @@ impl Process {
             }
         }
         world.tally.loads += 1;
-        let step = Step::Load { until_ms: world.now_ms + LOAD_MS };
+        if std::mem::take(&mut world.fails_next_load) {
+            return world.finish(call, world.version);
+        }
+        let step = Step::Load { until_ms: world.now_ms + LOAD_MS - world.now_ms * 7919 % (world.spread_ms + 1) };
         self.loading.push(Call { step, loaded: world.version, ..call });
     }
 
@@ -193,8 +203,16 @@ struct Simulation {
 impl Simulation {
     fn new(key: &str, seed: u64) -> Simulation {
         let key = key.to_owned();
-        let world =
-            World { now_ms: START, key, version: 1, has_timestamps: false, running_calls: 0, tally: Tally::default() };
+        let world = World {
+            now_ms: START,
+            key,
+            version: 1,
+            has_timestamps: false,
+            spread_ms: 0,
+            fails_next_load: false,
+            running_calls: 0,
+            tally: Tally::default(),
+        };
         let node = SharedConnection::new("lease on").other;
         Simulation { node, world, processes: Vec::new(), random: Random::new(seed) }
     }
@@ -279,8 +297,14 @@ impl Simulation {
 
     /// A caller every 10 ms on average. Every two seconds, an edit is followed by another during its load.
     fn stream(&mut self, ms: u64) -> Tally {
+        self.call_steadily(ms, |elapsed_ms| [0, LOAD_MS / 2].contains(&(elapsed_ms % 2000)));
+        self.finish()
+    }
+
+    /// A caller every 10 ms on average, and edits at some times.
+    fn call_steadily(&mut self, ms: u64, has_edit: impl Fn(u64) -> bool) {
         for elapsed_ms in 0..ms {
-            if [0, LOAD_MS / 2].contains(&(elapsed_ms % 2000)) {
+            if has_edit(elapsed_ms) {
                 self.edit();
             }
             if self.random.below(10) == 0 {
@@ -288,7 +312,6 @@ impl Simulation {
             }
             self.pass(1);
         }
-        self.finish()
     }
 }
 
@@ -424,6 +447,35 @@ fn a_value_soon_stays_after_an_edit_during_a_load() {
                 leased.old_results <= control.old_results && leased.loads <= 5 * 45,
                 "seed {seed}, {connections:?}: {leased:?}, {control:?}"
             );
+        }
+    }
+}
+
+/// Each purge finds the load that is left over, and must not wait for it anew.
+#[test]
+fn a_key_recovers_from_a_burst_of_edits_and_from_a_load_that_never_writes() {
+    let is_calm_edit = |elapsed_ms: u64| elapsed_ms.is_multiple_of(600);
+    for connections in CONNECTIONS {
+        for seed in larder_testing::seeds(4) {
+            for (fails, edits) in [(false, 4), (true, 1), (true, 4)] {
+                let [_, mut leased] = Simulation::pair(1, connections, Loader::Plain, seed);
+                // The pool has room, so that no write waits for a connection.
+                leased.processes[0].add_sockets(&leased.node, 200);
+                leased.world.spread_ms = LOAD_MS / 2;
+                leased.world.has_timestamps = seed.is_multiple_of(2);
+                leased.call_steadily(1200, is_calm_edit);
+                leased.world.fails_next_load = fails;
+                leased.call_steadily(600, |elapsed_ms| elapsed_ms.is_multiple_of(40) && elapsed_ms < 40 * edits);
+                leased.call_steadily(4200, is_calm_edit);
+                let during = std::mem::take(&mut leased.world.tally);
+                leased.call_steadily(3000, is_calm_edit);
+                let after = leased.finish();
+                // That is five edits. Without a rule, each costs about eight loads.
+                assert!(
+                    after.loads <= 5 * 4 && after.slowest_ms < 3 * LOAD_MS && after.old_results == 0,
+                    "seed {seed}, {connections:?}, {fails} {edits}: {during:?}, then {after:?}"
+                );
+            }
         }
     }
 }
