@@ -8,6 +8,7 @@ mod flushes;
 mod healthy_site;
 mod invalidation;
 mod links;
+mod loads;
 mod partial_writes;
 mod random;
 mod replication;

@@ -118,6 +118,9 @@ pub trait LockedKey {
     /// About the bytes of the value.
     fn size(&self) -> usize;
 
+    /// For how long after its start a purge outdates a load of the key. 0 if it outdates none.
+    fn load_ms_max(&self) -> u64;
+
     /// Equal for equal values, whatever their encoding.
     fn digest(&self) -> u64;
 

@@ -12,6 +12,7 @@ mod horizons;
 mod keyspace;
 mod link;
 mod links;
+mod loads;
 mod messages;
 mod metadata;
 mod receive;

@@ -11,6 +11,7 @@ use crate::keyspace::{Keyspace, LockedKey, SLOTS_PER_STRIPE};
 use crate::messages::{Answer, BatchHeader, Change, KeyName, Progress, ValueContext};
 use crate::metadata::{GroupTombstone, Metadata, Tombstone, TombstoneKind};
 use crate::site::{OWN, Site, Tenures};
+use larder_base::stamp::Stamp;
 use larder_rules::SiteMode;
 use merge::Content;
 use std::collections::BTreeSet;
@@ -258,11 +259,13 @@ impl<'a, K: Keyspace> Receiver<'a, K> {
         let Receiver { site, keys, .. } = *self;
         keys.each_replicated_part(tombstone.group, |group| {
             let tombstone = GroupTombstone { group, ..tombstone.clone() };
+            let mut arrived = Stamp::NONE;
             if site.bury_group(&tombstone, if is_relayed { 0 } else { !self.sender() }) {
                 keys.end_leases_of(group);
                 keys.record(&Metadata::Group { tombstone: tombstone.clone() });
+                arrived = site.clock.highest.get();
             }
-            site.sweep_group(keys, &tombstone, &mut self.work);
+            site.sweep_group(keys, &tombstone, arrived, &mut self.work);
         });
         self.work += usize::from(SLOTS_PER_STRIPE);
     }

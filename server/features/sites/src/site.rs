@@ -301,7 +301,7 @@ impl Site {
             if let Metadata::Group { tombstone } = metadata
                 && !matches!(tombstone.group.target, GroupTarget::Tag { .. })
             {
-                self.sweep_group(keys, &tombstone, &mut 0);
+                self.sweep_group(keys, &tombstone, Stamp::NONE, &mut 0);
             }
         }
     }

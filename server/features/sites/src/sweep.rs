@@ -5,6 +5,7 @@
 use crate::codec::Wire;
 use crate::groups::GroupTombstones;
 use crate::keyspace::{Keyspace, LockedKey, OwnedKey, SLOTS_PER_STRIPE};
+use crate::loads::Purge;
 use crate::messages::{GroupTarget, KeyName, Value};
 use crate::metadata::GroupTombstone;
 use crate::site::Site;
@@ -22,8 +23,19 @@ pub struct Sweep {
     groups: [GroupTombstones; 2],
     next: u16,
     slots_left: u16,
-    /// The encoded tombstones of large tags, each with its next slot and the mark at which it came.
-    tags: VecDeque<(Vec<u8>, u16, Stamp)>,
+    /// [`Purge::arrived`] of the latest of these groups.
+    arrived: Stamp,
+    tags: VecDeque<LargeTag>,
+}
+
+/// A tag whose keys take several steps.
+struct LargeTag {
+    /// The binary form of its tombstone.
+    encoded: Vec<u8>,
+    next: u16,
+    /// The mark at which it came, and its [`Purge::arrived`].
+    mark: Stamp,
+    arrived: Stamp,
 }
 
 impl Sweep {
@@ -33,16 +45,25 @@ impl Sweep {
 }
 
 impl Site {
-    /// Begins to remove the keys of a group. Those of a small tag are gone at once.
-    pub(crate) fn sweep_group(&self, keys: &impl Keyspace, tombstone: &GroupTombstone<'_>, work: &mut usize) {
+    /// Begins to remove the keys of a group. Those of a small tag are gone at once. `arrived` is [`Stamp::NONE`] if the node has
+    /// known the group before.
+    pub(crate) fn sweep_group(
+        &self,
+        keys: &impl Keyspace,
+        tombstone: &GroupTombstone<'_>,
+        arrived: Stamp,
+        work: &mut usize,
+    ) {
         if matches!(tombstone.group.target, GroupTarget::Tag { .. }) {
-            if let Some(next) = self.sweep_tag(keys, tombstone, 0, work) {
-                self.sweep.lock().tags.push_back((tombstone.to_bytes(), next, self.horizons.mark.get()));
+            if let Some(next) = self.sweep_tag(keys, tombstone, arrived, 0, work) {
+                let tag = LargeTag { encoded: tombstone.to_bytes(), next, mark: self.horizons.mark.get(), arrived };
+                self.sweep.lock().tags.push_back(tag);
             }
         } else {
             let mut sweep = self.sweep.lock();
             sweep.groups[0].add(tombstone, usize::MAX, || self.horizons.mark.get());
             sweep.slots_left = self.slots;
+            sweep.arrived = sweep.arrived.max(arrived);
         }
     }
 
@@ -51,6 +72,7 @@ impl Site {
         &self,
         keys: &impl Keyspace,
         tombstone: &GroupTombstone<'_>,
+        arrived: Stamp,
         from: u16,
         work: &mut usize,
     ) -> Option<u16> {
@@ -64,7 +86,7 @@ impl Site {
             for key in keys.members(tombstone.group, SiteMode::Replicate, first..first + SLOTS_PER_STRIPE, work) {
                 let is_wanted =
                     |slot| tenures.serves(slot) && tombstone.slots.iter().any(|slots| slots.contains(&slot));
-                self.remove_member(keys, &key, is_wanted, |_| tombstone.stamp);
+                self.remove_member(keys, &key, is_wanted, arrived, |_| tombstone.stamp);
             }
         }
         None
@@ -77,17 +99,18 @@ impl Site {
     /// The mark since which the oldest group has been waiting.
     pub(crate) fn unswept_since(&self) -> Option<Stamp> {
         let sweep = self.sweep.lock();
-        sweep.groups.iter().filter_map(GroupTombstones::oldest).chain(sweep.tags.iter().map(|(_, _, mark)| *mark)).min()
+        sweep.groups.iter().filter_map(GroupTombstones::oldest).chain(sweep.tags.iter().map(|tag| tag.mark)).min()
     }
 
     /// Takes a step of the walk. Returns whether more are left.
     pub fn sweep(&self, keys: &impl Keyspace) -> bool {
         let tenures = self.tenures();
         let mut sweep = self.sweep.lock();
-        if let Some((encoded, from, mark)) = sweep.tags.pop_front() {
-            let next =
-                GroupTombstone::take(&mut &encoded[..]).ok().and_then(|it| self.sweep_tag(keys, &it, from, &mut 0));
-            sweep.tags.extend(next.map(|next| (encoded, next, mark)));
+        if let Some(tag) = sweep.tags.pop_front()
+            && let Ok(tombstone) = GroupTombstone::take(&mut &tag.encoded[..])
+            && let Some(next) = self.sweep_tag(keys, &tombstone, tag.arrived, tag.next, &mut 0)
+        {
+            sweep.tags.push_back(LargeTag { next, ..tag });
         }
         let mut work = 0;
         while sweep.slots_left > 0 && work < WORK_MAX {
@@ -100,13 +123,15 @@ impl Site {
                     && keys.rule(key).is_some_and(|rule| rule.says_replicate)
             };
             for (_, key) in keys.select(slot, &mut work, is_member) {
-                self.remove_member(keys, &key, |slot| tenures.serves(slot), |value| bound(key.borrowed(), value));
+                let is_wanted = |slot| tenures.serves(slot);
+                self.remove_member(keys, &key, is_wanted, sweep.arrived, |value| bound(key.borrowed(), value));
             }
             work += 1;
             sweep.slots_left -= 1;
             sweep.next = (slot + 1) % self.slots;
             if sweep.slots_left == 0 {
                 sweep.groups = Default::default();
+                sweep.arrived = Stamp::NONE;
             } else if sweep.next == 0 {
                 sweep.groups[1] = std::mem::take(&mut sweep.groups[0]);
             }
@@ -119,11 +144,16 @@ impl Site {
         keys: &impl Keyspace,
         key: &OwnedKey,
         is_wanted: impl FnOnce(u16) -> bool,
+        arrived: Stamp,
         bound: impl FnOnce(&Value<'_>) -> Stamp,
     ) {
         let Some(mut locked) = keys.lock(key.borrowed(), is_wanted) else { return };
-        if locked.state().is_none_or(|state| state.version.stamp < locked.with_labels(bound)) {
+        let Some(state) = locked.state() else { return self.discard(key.borrowed(), &mut locked) };
+        let stamp = locked.with_labels(bound);
+        if state.version.stamp < stamp {
             self.discard(key.borrowed(), &mut locked);
+        } else {
+            self.take_back_load(key.borrowed(), &mut locked, Purge { stamp, arrived });
         }
     }
 }

@@ -56,6 +56,53 @@ fn a_deletion_before_a_write_outdates_loads_once_and_leaves_no_gap() {
     }
 }
 
+/// A key under a rule with leases.
+const LOADED: &[u8] = b"s:13";
+
+const PURGES: [fn(&node::Node); 4] = [
+    |node| node.delete(LOADED),
+    |node| _ = node.invalidate(GROUPS[0]),
+    |node| _ = node.invalidate(GROUPS[1]),
+    |node| _ = node.invalidate(GROUPS[3]),
+];
+
+#[test]
+fn a_purge_ends_a_value_that_an_older_load_may_have_brought_before_its_arrival() {
+    for purge in PURGES {
+        for (after_ms, expected) in [(1000, None), (11_000, Some(2))] {
+            let mut world = logged_in(3, 1 << 20);
+            world.isolate(0);
+            purge(&world.nodes[&EAST]);
+            world.nodes[&EAST].set(LOADED, 1, true, HOUR_MS);
+            world.advance(after_ms);
+            world.nodes[&WEST].set(LOADED, 2, true, HOUR_MS);
+            world.advance(HOUR_MS / 2);
+            world.restart(WEST, Start::Saved);
+            world.heal();
+            assert_eq!(world.values(LOADED), [expected; 3]);
+        }
+    }
+}
+
+#[test]
+fn a_value_from_after_the_arrival_of_a_purge_stays_when_that_is_repeated() {
+    for purge in PURGES {
+        for is_released in [false, true] {
+            let mut world = logged_in(2, 1 << 20);
+            purge(&world.nodes[&EAST]);
+            let file = world.snapshot(EAST);
+            world.exchange();
+            world.nodes[&WEST].set(LOADED, 2, true, HOUR_MS);
+            if is_released {
+                world.rest();
+            }
+            world.restart(EAST, Start::File(file));
+            world.heal();
+            assert_eq!(world.values(LOADED), [Some(2); 2]);
+        }
+    }
+}
+
 #[test]
 fn a_session_that_was_extended_in_one_site_returns_to_the_other() {
     let mut world = logged_in(2, 1 << 20);

@@ -354,7 +354,7 @@ fn each_nil_of_a_pool_may_have_its_fill() {
 }
 
 #[test]
-fn a_deletion_that_loses_against_a_write_still_outdates_other_loads() {
+fn a_deletion_that_arrives_after_a_later_write_still_outdates_other_loads() {
     let sites = TwoSites::start(&[]);
     sites.set_session_rule("lease on lease-time 1h lease-wait 1ms");
     let [mut east, mut west] = sites.clients();
@@ -368,7 +368,8 @@ fn a_deletion_that_loses_against_a_write_still_outdates_other_loads() {
     std::thread::sleep(std::time::Duration::from_millis(5));
     quick.check("SET session:1 new", "OK");
     sites.heal();
-    east.check("GET session:1", "new");
+    // Nothing tells it from the value of the slow load.
+    east.check("EXISTS session:1", "0");
     slow.check("SET session:1 old", "OK");
     assert_ne!(east.text("GET session:1"), "old");
 }

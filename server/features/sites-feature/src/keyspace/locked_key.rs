@@ -7,6 +7,7 @@ use larder_base::cache_meta::CacheMeta;
 use larder_base::digest;
 use larder_base::number::Digits;
 use larder_base::stamp::Version;
+use larder_commands::cache::miss_rule;
 use larder_engine::dump::dump_payload;
 use larder_engine::keyspace_events::EventClass;
 use larder_engine::replication::record_also;
@@ -229,6 +230,13 @@ impl LockedKey for SiteKey<'_> {
 
     fn size(&self) -> usize {
         self.size
+    }
+
+    fn load_ms_max(&self) -> u64 {
+        let of_rule = self.all.engine.rules.with_rule(self.key.bytes, |rule| {
+            if rule.policy.lease && rule.policy.shorten_doubtful { miss_rule(rule).load_ms_max } else { 0 }
+        });
+        of_rule.unwrap_or(0)
     }
 
     fn digest(&self) -> u64 {

@@ -52,11 +52,14 @@ impl Link {
     pub(super) fn add_deletion(&self, site: &Site, keys: &impl Keyspace, change: &Change<'_>, batch: &mut Batch) {
         match change {
             Change::History { metadata: Metadata::Tombstone { tombstone } } => {
-                let Some(state) = keys.lock(tombstone.key, |slot| self.shares(slot)).map(|it| it.state()) else {
-                    return;
-                };
                 let Tombstone { key, slot, kind, bound } = *tombstone;
-                if state.is_none_or(|state| state.version.is_fragment() || state.version < bound) {
+                let Some(locked) = keys.lock(key, |slot| self.shares(slot)) else { return };
+                let is_replaced =
+                    locked.state().is_some_and(|state| !state.version.is_fragment() && state.version >= bound);
+                // The receiver needs its stamp to take back a load.
+                let is_purge = is_replaced && kind.is_deletion && locked.load_ms_max() > 0;
+                drop(locked);
+                if !is_replaced || is_purge {
                     self.add_tombstone(site, *tombstone, batch);
                 } else if kind.is_deletion && bound.site() == site.number && self.fits(site, key.name.len()) {
                     // A later value takes its place, so that readers find no gap between the two. Loads are still outdated.

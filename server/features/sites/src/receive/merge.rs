@@ -6,6 +6,7 @@
 use super::Receiver;
 use crate::horizons::Horizon;
 use crate::keyspace::{Keyspace, LockedKey};
+use crate::loads::Purge;
 use crate::messages::{Answer, KeyName, KeyState, Value, ValueContext};
 use crate::metadata::{Metadata, Tombstone, TombstoneKind};
 use crate::site::{ALL_SITES, QueueReason, Site};
@@ -49,6 +50,8 @@ impl Site {
             if theirs.kind.is_deletion { locked.remove() } else { locked.withdraw() }
         } else if theirs.kind.is_deletion && metadata.is_some() {
             locked.outdate_loads();
+            let purge = Purge { stamp: theirs.bound.stamp, arrived: self.clock.highest.get() };
+            self.take_back_load(theirs.key, locked, purge);
         }
         self.dropped.fetch_add(u64::from(removes && is_of_filter), Relaxed);
         metadata.iter().for_each(|metadata| locked.record(metadata));

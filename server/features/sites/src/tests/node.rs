@@ -37,6 +37,11 @@ pub fn deletion_wins(name: &[u8]) -> bool {
     name.ends_with(b"1") || name.ends_with(b"2")
 }
 
+/// How long a load of a key may take, if its rule has leases.
+pub fn load_ms_max(name: &[u8]) -> u64 {
+    if name.starts_with(b"s:") && (name.ends_with(b"2") || name.ends_with(b"3")) { 10_000 } else { 0 }
+}
+
 pub fn is_in(target: GroupTarget<'_>, name: &[u8], has_tag: bool) -> bool {
     match target {
         GroupTarget::Tag { tag } => has_tag && tag == TAG,
@@ -302,6 +307,10 @@ impl LockedKey for NodeKey<'_> {
 
     fn size(&self) -> usize {
         if self.entry().value % 100 > 90 { 40_000 } else { 16 }
+    }
+
+    fn load_ms_max(&self) -> u64 {
+        load_ms_max(self.name)
     }
 
     fn digest(&self) -> u64 {

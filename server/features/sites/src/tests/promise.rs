@@ -3,7 +3,7 @@
 //! All sites know the commands of earlier rounds. So only a command of the present round, or one that a crash has
 //! delayed, can end a value.
 
-use super::node::Entry;
+use super::node::{Entry, load_ms_max};
 use super::world::World;
 use crate::Keyspace;
 use larder_base::stamp::{Stamp, Version};
@@ -76,8 +76,10 @@ impl Promise {
             let is_live = old.state.expiry_ms > world.owner(*site, name).now_ms();
             let kept = self.members.get(name).map_or(0, |members| members & old.members);
             let is_kept = held.get(place).is_some_and(|new| new.members & kept == kept);
-            let may_go =
-                self.maybe_gone.contains(&old.value) || old.has_tag && old.state.version.stamp < self.maybe_invalidated;
+            let stamp = old.state.version.stamp;
+            let may_be_loaded = stamp.unix_ms() < self.maybe_invalidated.unix_ms() + load_ms_max(name);
+            let may_go = self.maybe_gone.contains(&old.value)
+                || old.has_tag && (stamp < self.maybe_invalidated || may_be_loaded);
             assert!(
                 is_kept || !is_live || may_go || is_changed(name),
                 "site {site} has lost {}: {old:?}",
