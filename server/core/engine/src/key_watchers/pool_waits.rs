@@ -7,6 +7,7 @@ use larder_base::hash::ProcessHasher;
 use larder_rules::lease::{HostWaits, LoadHabits, PoolProbe};
 use parking_lot::{Mutex, MutexGuard};
 use std::hash::BuildHasher;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 
 /// The longest chain of clients that wait for each other in which a cycle is found.
@@ -17,6 +18,9 @@ const HOSTS: usize = 1024;
 
 /// The number of places for leases on other nodes. A newer lease takes the place of an older one.
 const REMOTE_HOLDERS: usize = 1024;
+
+/// The number of places for the latest wait for a holder's leases. Holders that share one count as one.
+const HOLDERS: usize = 1024;
 
 /// Where the chain of lease holders leads for which a read is about to wait.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -59,6 +63,7 @@ pub struct PoolWaits {
     hosts: Box<[Mutex<HostWaits>]>,
     host_habits: Box<[Mutex<LoadHabits>]>,
     remote_holders: Box<[Mutex<RemoteHolder>]>,
+    awaited_ms: Box<[AtomicU64]>,
 }
 
 impl Default for PoolWaits {
@@ -66,6 +71,7 @@ impl Default for PoolWaits {
         PoolWaits {
             hosts: (0..HOSTS).map(|_| Mutex::default()).collect(),
             host_habits: (0..HOSTS).map(|_| Mutex::default()).collect(),
+            awaited_ms: (0..HOLDERS).map(|_| AtomicU64::default()).collect(),
             remote_holders: (0..REMOTE_HOLDERS).map(|_| Mutex::default()).collect(),
         }
     }
@@ -77,8 +83,15 @@ impl PoolWaits {
         let is_new = !client.awaits_lease.swap(true, Relaxed);
         if is_new {
             self.host_of(client).begin(now_ms);
+            self.awaited_ms_of(client.id).fetch_max(now_ms, Relaxed);
+            self.awaited_ms_of(client.awaited_holder.load(SeqCst)).fetch_max(now_ms, Relaxed);
         }
         is_new
+    }
+
+    /// When a client last began a wait, or another began one for its lease.
+    fn awaited_ms_of(&self, client: u64) -> &AtomicU64 {
+        &self.awaited_ms[client as usize % HOLDERS]
     }
 
     /// Notes that a client no longer waits, if it did.
@@ -101,7 +114,7 @@ impl PoolWaits {
         } else if is_new {
             wait_ms.min(PoolProbe::FIRST_MS)
         } else {
-            wait_ms.min(probe.wait_ms(&mut host, now_ms))
+            wait_ms.min(probe.wait_ms(&mut host, self.awaited_ms_of(client.id).load(Relaxed), now_ms))
         }
     }
 

@@ -5,6 +5,8 @@
 //! begins no more waits. A pool with room looks the same when nobody else is calling. So one reader gets nil,
 //! as a *probe*. If its connection is back at once, callers are queueing for it, and they get nil until the queue is empty. If
 //! not, the host's pool is known to hold that many waits.
+//!
+//! A host may have other pools that keep beginning waits. Then the second sign is weak: no more waits begin for that loader.
 
 /// Fewer waiting connections of a host are a weak sign of a full pool.
 const WAITING_MIN: u32 = 2;
@@ -71,14 +73,17 @@ impl PoolProbe {
         is_queued
     }
 
-    /// How long a read that closes a cycle waits before it asks again. With 0 it gets nil.
-    pub fn wait_ms(&mut self, host: &mut HostWaits, now_ms: u64) -> u64 {
+    /// How long a read that closes a cycle waits before it asks again. With 0 it gets nil. `awaited_ms` is when the latest
+    /// wait for a lease of its connection began.
+    pub fn wait_ms(&mut self, host: &mut HostWaits, awaited_ms: u64, now_ms: u64) -> u64 {
         if self.released_ms.is_some_and(|released_ms| now_ms > released_ms + PROBE_MEMORY_MS) {
             *self = PoolProbe::default();
         }
         let is_unlikely = host.waiting < WAITING_MIN || host.has_held_as_many(now_ms);
-        let quiet_ms = if is_unlikely { LATE_QUIET_MS } else { QUIET_MS } << self.probes;
-        let left_ms = (host.latest_ms.max(self.released_ms.unwrap_or(0)) + quiet_ms).saturating_sub(now_ms);
+        let due_ms =
+            |since_ms: u64, quiet_ms: u64| since_ms.max(self.released_ms.unwrap_or(0)) + (quiet_ms << self.probes);
+        let by_host_ms = due_ms(host.latest_ms, if is_unlikely { LATE_QUIET_MS } else { QUIET_MS });
+        let left_ms = by_host_ms.min(due_ms(awaited_ms, LATE_QUIET_MS)).saturating_sub(now_ms);
         if left_ms == 0 {
             *self = PoolProbe { released_ms: Some(now_ms), probes: PROBES_MAX.min(self.probes + 1) };
             host.harmless = host.waiting;

@@ -419,6 +419,25 @@ fn waiting_reads_do_not_keep_the_loader_from_its_pool() {
 }
 
 #[test]
+fn the_waits_of_other_pools_on_its_host_do_not_hide_that_a_pool_is_full() {
+    let mut full = SharedConnection::new("lease on lease-wait 4s");
+    full.other.check("CACHE.RULE SET slow: lease on lease-wait 9s", "+OK");
+    full.other.check("GET slow:1", "$-1");
+    full.check(&["GET hot:1"], "$-1");
+    full.check(&["GET hot:1"], "$-1");
+    full.check(&["GET hot:1"], "");
+    let mut others = Vec::new();
+    for elapsed_ms in (20..=200).step_by(20) {
+        let mut other = SharedConnection::beside(full.other.connect());
+        other.check(&["GET slow:1"], "");
+        others.push(other);
+        let sent: String = (0..20).map(|_| full.pass(1)).collect();
+        assert_eq!(sent, if elapsed_ms == 200 { "$-1" } else { "" }, "after {elapsed_ms} ms");
+    }
+    full.check(&["GET hot:1"], "$-1");
+}
+
+#[test]
 fn the_second_read_waits_once_it_is_known_to_come_from_another_caller() {
     for (writes, expected) in [(1, "$-1"), (2, "")] {
         let mut lent = SharedConnection::new("lease on");
