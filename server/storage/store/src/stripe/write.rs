@@ -301,7 +301,10 @@ impl Stripe {
         let from = self.arena.at(found);
         let (old, date) = (record::expiry(from), record::date(from));
         if record::header(from).has_expiry_word() && (expiry.is_some() || date.is_some()) {
+            // An expiry also takes room in the wheel.
+            let weight = self.tenant_bytes(found);
             record::set_expiry(from, expiry);
+            self.update_tenant_bytes(key.place, found, weight);
         } else {
             self.reshape(db, key, at, found, expiry, date);
         }

@@ -193,6 +193,19 @@ fn a_tenant_stays_within_its_quota_at_its_own_expense() {
 }
 
 #[test]
+fn an_expiry_counts_alike_whether_it_comes_with_its_value_or_later() {
+    let store = store(Eviction::AllkeysLarder);
+    store.set_tenants(&tenants(&[("a:", 0, 0), ("b:", 0, 0)]));
+    let value = || NewValue::SetAt(b"v", crate::WriteTime::at(NOW));
+    for (first, last) in [(None, Some(NOW + 1000)), (Some(NOW + 1000), None)] {
+        with(&store, 0, "a:1", |keys, key| keys.set(key, value(), last));
+        with(&store, 0, "b:1", |keys, key| keys.set(key, value(), first));
+        with(&store, 0, "b:1", |keys, key| keys.set_expiry(key, last));
+        assert_eq!(held(&store, "a:").bytes, held(&store, "b:").bytes);
+    }
+}
+
+#[test]
 fn a_value_larger_than_the_quota_is_not_kept() {
     let store = store(Eviction::AllkeysLarder);
     store.set_tenants(&tenants(&[("a:", 0, 10_000)]));
