@@ -8,12 +8,13 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { Broadcast } from "./broadcast";
 import { type Client, driverFor, ignore, within } from "./drivers";
+import type { Parsed } from "./json";
 import { Lease, LEASE_MS } from "./lease";
 import { codeOf, isUnknownCommand, Node, type NodeContext, UnavailableError } from "./nodes";
 import { type CacheOptions, type Codec, DEFAULTS, type LoadOptions, validate, withDefaults } from "./options";
 import { Removals } from "./removals";
 
-export { type CacheOptions, type Client, type Codec, type LoadOptions, UnavailableError };
+export { type CacheOptions, type Client, type Codec, type LoadOptions, type Parsed, UnavailableError };
 
 /** A value that begins with `ESCAPE` is stored with a second one, so none equals `ABSENT`. */
 const ESCAPE = "\0";
@@ -55,8 +56,15 @@ interface Load extends Pick<Call, "key" | "tags" | "began"> {
   sharedUntil: number;
 }
 
-/** A cache on the application's own client. Create it once and share it. */
-export class Cache {
+type Cached<T, Types> = [Types] extends ["json"] ? Parsed<NonNullable<T>> : NonNullable<T>;
+
+/**
+ * A cache on the application's own client. Create it once and share it.
+ *
+ * Values have their loaders' types, which suits a `codec` that restores them. `new Cache<"json">(client)` gives them the
+ * types that the default codec returns, in which a `Date` is a string.
+ */
+export class Cache<Types extends "loader" | "json" = "loader"> {
   readonly #options: Required<CacheOptions>;
   readonly #prefix: string;
   readonly #context: NodeContext;
@@ -93,10 +101,10 @@ export class Cache {
    * Returns the cached value, or loads and stores it. A loader's `null` or `undefined` means "does not exist", and is
    * returned as `null`. Rejects with errors of the loader or the codec, never with those of the server.
    */
-  async getOrLoad<T>(key: string, loader: () => T | PromiseLike<T>, options?: LoadOptions): Promise<NonNullable<T> | null> {
+  async getOrLoad<T>(key: string, loader: () => T | PromiseLike<T>, options?: LoadOptions): Promise<Cached<T, Types> | null> {
     const { ttlMs, tags } = withDefaults<Required<LoadOptions>>({ ttlMs: this.#options.ttlMs, tags: [] }, options);
     const call = { key: this.#fullKey(key), loader, ttlMs, tags, began: ++this.#clock };
-    if (this.#wouldDeadlock(call.key)) return this.#decode(this.#encode(await loader())) as NonNullable<T> | null;
+    if (this.#wouldDeadlock(call.key)) return this.#decode(this.#encode(await loader())) as Cached<T, Types> | null;
     let lookup = await (this.#isBeingRemoved(call) ? this.#lookUp(call) : this.#joinLookup(call));
     let waitingSince;
     for (;;) {
@@ -109,12 +117,12 @@ export class Cache {
       lookup.lease = undefined;
       if (value !== UNDECODABLE) {
         if (lease) setImmediate(() => void this.#load(call, lease).then((result) => "error" in result && this.#report(result.error)));
-        return value as NonNullable<T> | null;
+        return value as Cached<T, Types> | null;
       }
       waitingSince ??= performance.now();
       const result = await (lease ? this.#load(call, lease) : this.#share(call, lookup, performance.now() - waitingSince));
       if (result && "error" in result) throw result.error;
-      if (result) return this.#decode(result.text) as NonNullable<T> | null;
+      if (result) return this.#decode(result.text) as Cached<T, Types> | null;
       lookup = await this.#poll(call, waitingSince);
     }
   }

@@ -16,3 +16,11 @@ declare function find(): Promise<{ id: number } | undefined>;
 export const row: { id: number } | null = await cache.getOrLoad("k", find, { tags: ["t"] as const });
 // @ts-expect-error: the row may not exist
 export const certain: { id: number } = await cache.getOrLoad("k", find);
+
+declare function findOrder(): Promise<{ at: Date; lines: { sent?: Date; count: number }[] } | undefined>;
+export const loaded: Date | undefined = (await cache.getOrLoad("k", findOrder))?.at;
+export const generic = <T,>(of: Cache, loader: () => Promise<T>): Promise<T | null> => of.getOrLoad("k", loader);
+const order = await new Cache<"json">(new Redis()).getOrLoad("k", findOrder);
+export const parsed: { at: string; lines: { sent?: string; count: number }[] } | null = order;
+// @ts-expect-error: JSON turns a Date into a string
+order?.at.getTime();
