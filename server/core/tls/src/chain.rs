@@ -30,6 +30,20 @@ pub struct Host<'a> {
 }
 
 impl Host<'_> {
+    /// libpq compares alternative DNS names as text. So one may end with a dot, be an address, or be `*.internal`.
+    fn is_named_as_text(self, peer: &Fields<'_>) -> bool {
+        let host = self.name.to_str();
+        let host = host.trim_end_matches('.');
+        let domain = host.split_once('.').map(|(_, domain)| domain);
+        let is_match = |name: &str| match (name.strip_prefix("*."), self.name) {
+            (Some(rest), ServerName::DnsName(_)) => domain.is_some_and(|domain| domain.eq_ignore_ascii_case(rest)),
+            _ => name.eq_ignore_ascii_case(host),
+        };
+        let names = peer.alternative_names().unwrap_or_default();
+        let mut texts = names.iter().filter(|name| name.tag == DNS_NAME).filter_map(|name| str::from_utf8(name.content).ok());
+        self.is_postgres && texts.any(|name| is_match(name.trim_end_matches('.')))
+    }
+
     /// Common names count only without alternative names of the host's kind (RFC 6125, section 6.4.4).
     fn is_common_name_of(self, peer: &Fields<'_>) -> bool {
         let kind = match self.name {
@@ -81,7 +95,7 @@ pub fn verify(
         Err(webpki::Error::MaximumPathDepthExceeded) => follow_long_path(&peer, &rules).map_err(refusal)?,
         found => found.map_err(refusal)?,
     }
-    match host.filter(|_| common_name.is_none()) {
+    match host.filter(|host| common_name.is_none() && !host.is_named_as_text(&peer.fields)) {
         Some(host) => verify_server_name(&ParsedCertificate::try_from(&stand_in::readable(&peer.fields))?, host.name),
         None => Ok(()),
     }

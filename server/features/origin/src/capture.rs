@@ -93,7 +93,8 @@ impl Capture {
         Capture {
             lag_max,
             outage_max,
-            needs_overlap: log_settings.login.url.starts_with("postgres") && log_settings.slot.is_none(),
+            needs_overlap: crate::url::dialect_of(&log_settings.login.url) == Some(larder_capture::Dialect::Postgres)
+ && log_settings.slot.is_none(),
             audit_rate,
             log_settings,
             definition: Mutex::default(),

@@ -74,7 +74,7 @@ async fn connect(origin: &Origin) -> Result<(), LoadError> {
     match &origin.backend {
         Backend::Http(http) => http.check().await,
         #[cfg(feature = "sql")]
-        Backend::Sql(sql) => sql.check_connection(origin).await,
+        Backend::Sql(sql) => sql.check_connection().await,
     }
 }
 

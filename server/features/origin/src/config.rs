@@ -16,11 +16,13 @@ use crate::origin::{Backend, Origin, OriginLimits};
 use crate::pattern::{KeyPattern, PatternError, Template};
 use crate::source::{Shape, Source, TAGS_MAX};
 use crate::source_index::SourceIndex;
+use crate::url::{dialect_of, password_in};
 pub use definition::KeyPrefix;
 pub(crate) use definition::{FileLog, TablePlace};
 use definition::{MappingEntry, OriginEntry, SourceEntry};
 use fields::{Fields, Parsed};
 use larder_base::{secret, text_file};
+use larder_capture::Dialect;
 use larder_rules::rule_set::check_prefix;
 use larder_rules::{RULE_FIELDS, RuleError, RulePolicy, RuleValueError, duration_text};
 use std::collections::BTreeMap;
@@ -88,6 +90,10 @@ pub(crate) enum OriginFileProblem {
          mysql://USER@HOST/DATABASE or sqlite:FILE"
     )]
     Url,
+    /// With the name of the option, and what to do.
+    #[cfg(feature = "sql")]
+    #[error("the option {0} of the URL {1}")]
+    UrlOption(String, &'static str),
     /// With what to do instead.
     #[error("{0}")]
     Invalid(&'static str),
@@ -201,13 +207,6 @@ fn parse_after(path: &Path, text: &str, previous: &OriginFile, files: &FileLog) 
     Ok(file)
 }
 
-/// The password in a URL, as it is written there.
-fn password_in(url: &str) -> Option<&str> {
-    let authority = url.split_once("://")?.1.split('/').next()?;
-    let of_user = authority.rsplit_once('@').and_then(|(user, _)| user.split_once(':')).map(|(_, password)| password);
-    of_user.or_else(|| url.split(['?', '&']).find_map(|option| option.strip_prefix("password=")))
-}
-
 fn without_password(url: String, fields: &Fields<'_>, field: &str) -> Parsed<String> {
     let advice = "passwords do not belong in this file; use password-env, password-file, url-env or url-file";
     if password_in(&url).is_some() { Err(fields.invalid(field, advice)) } else { Ok(url) }
@@ -225,14 +224,16 @@ fn url_in(fields: &mut Fields<'_>, field: &str, advice: &'static str) -> Parsed<
 fn origin(name: String, url: &str, fields: &mut Fields<'_>) -> Parsed<Arc<Origin>> {
     let limits = limits(fields)?;
     let scheme = url.split(':').next().unwrap_or_default();
-    let (secret, ca_file) = match scheme {
-        "http" => (fields.secret("authorization")?, None),
-        "https" => (fields.secret("authorization")?, fields.path("ca-file")?),
-        "postgres" | "postgresql" | "mysql" | "mariadb" => (fields.secret("password")?, fields.path("ca-file")?),
-        "sqlite" => (None, None),
-        _ => return Err(fields.error("url", OriginFileProblem::Url)),
+    let dialect = dialect_of(url);
+    let (secret, ca_file) = match (scheme, dialect) {
+        ("http", _) => (fields.secret("authorization")?, None),
+        ("https", _) => (fields.secret("authorization")?, fields.path("ca-file")?),
+        (_, Some(Dialect::Postgres | Dialect::Mysql)) => (fields.secret("password")?, fields.path("ca-file")?),
+        (_, Some(Dialect::Sqlite)) => (None, None),
+        (_, None) => return Err(fields.error("url", OriginFileProblem::Url)),
     };
-    let channel = if scheme.starts_with("postgres") { fields.text("listen")? } else { None };
+    let is_postgres = dialect == Some(Dialect::Postgres);
+    let channel = if is_postgres { fields.text("listen")? } else { None };
     let login = secret.as_deref();
     #[cfg(feature = "sql")]
     let database = crate::sql::DatabaseLogin {
@@ -247,7 +248,7 @@ fn origin(name: String, url: &str, fields: &mut Fields<'_>) -> Parsed<Arc<Origin
             HttpOrigin::new(url, headers, ca_file.as_deref(), limits.connections).map(Box::new).map(Backend::Http)
         }
         #[cfg(feature = "sql")]
-        _ => crate::sql::SqlOrigin::new(&name, &database).map(Box::new).map(Backend::Sql),
+        _ => crate::sql::SqlOrigin::new(&name, &database, &limits).map(Box::new).map(Backend::Sql),
         #[cfg(not(feature = "sql"))]
         _ => Err(OriginFileProblem::Invalid(NO_SQL)),
     };
@@ -255,7 +256,7 @@ fn origin(name: String, url: &str, fields: &mut Fields<'_>) -> Parsed<Arc<Origin
     let secrets = [login, password_in(url)].into_iter().flatten().filter(|it| !it.is_empty()).map(str::to_owned);
     let origin = Origin::new(name, backend, limits, channel, secrets.collect());
     #[cfg(feature = "sql")]
-    let origin = if scheme.starts_with("postgres") { listen::with_address(origin, fields, &database)? } else { origin };
+    let origin = if is_postgres { listen::with_address(origin, fields, &database)? } else { origin };
     #[cfg(feature = "sql")]
     let origin = capture::with_capture(origin, fields, database)?;
     Ok(Arc::new(origin))
@@ -351,6 +352,11 @@ impl OriginFile {
             (path, None, None, Shape::String)
         } else {
             let query = statement(&mut pattern, &fields.required("query")?, fields, "query")?;
+            #[cfg(feature = "sql")]
+            if origin.takes_pipes_for_or() && query.render(|_, _| ()).contains("||") {
+                let advice = "|| means OR here, unless the server's sql_mode has PIPES_AS_CONCAT; write OR or CONCAT()";
+                tracing::warn!("{}", fields.invalid("query", advice));
+            }
             let shape = shape(fields, query_name.is_some())?;
             (query, bulk(&mut pattern, fields)?, fields.text("warm-query")?, shape)
         };

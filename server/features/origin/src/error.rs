@@ -75,6 +75,8 @@ pub struct LoadError {
     pub(crate) retry_after: Option<Duration>,
     /// Whether the origin works and denies the value. `stale-if-error` does not cover that (RFC 5861, section 4).
     pub is_refusal: bool,
+    /// Whether the key or its rows are the cause, so that a new connection would not help.
+    pub(crate) is_of_data: bool,
 }
 
 impl LoadError {
@@ -85,7 +87,13 @@ impl LoadError {
             cause: String::new(),
             retry_after: None,
             is_refusal: false,
+            is_of_data: matches!(kind, FailureKind::Type | FailureKind::TooLarge),
         }
+    }
+
+    #[cfg(feature = "sql")]
+    pub(crate) fn of_data(self) -> LoadError {
+        LoadError { is_of_data: true, ..self }
     }
 
     pub(crate) fn caused_by(self, cause: impl fmt::Display) -> LoadError {

@@ -20,6 +20,7 @@ use larder_tls::context::anonymous_config;
 use larder_tls::error::TlsConfigProblem;
 use larder_tls::pem::PemFile;
 use larder_tls::verifier::ServerCheck;
+use parking_lot::Mutex;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use std::path::Path;
 use std::sync::Arc;
@@ -31,8 +32,11 @@ const REDIRECTS_MAX: usize = 5;
 /// Keeps a part of a key within one segment of the path, or one value of the query.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b':');
 
+type HttpClient = Client<HttpsConnector<HttpConnector>, Empty<Bytes>>;
+
 pub(crate) struct HttpOrigin {
-    client: Client<HttpsConnector<HttpConnector>, Empty<Bytes>>,
+    client: Mutex<HttpClient>,
+    connections: usize,
     connector: HttpsConnector<HttpConnector>,
     /// The configured URL. Its path comes before those of the keys.
     url: Uri,
@@ -74,11 +78,13 @@ impl HttpOrigin {
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
         let connector = HttpsConnector::from((tcp, tls));
-        let client = Client::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .pool_max_idle_per_host(connections)
-            .build(connector.clone());
-        Ok(HttpOrigin { client, connector, url: uri, address, headers })
+        let client = Mutex::new(new_client(&connector, connections));
+        Ok(HttpOrigin { client, connections, connector, url: uri, address, headers })
+    }
+
+    /// Closes the idle connections. After a failover that closes nothing, each would cost a load its whole time.
+    pub(crate) fn give_up_connections(&self) {
+        *self.client.lock() = new_client(&self.connector, self.connections);
     }
 
     /// Connects and shakes hands, without a request. The caller limits the time.
@@ -162,11 +168,17 @@ impl HttpOrigin {
         if let Some((name, value)) = validator.and_then(Validator::condition) {
             request.headers_mut().insert(name, value);
         }
-        self.client.request(request).await.map_err(|error| match error.is_connect() || is_tls(&error) {
+        let response = self.client.lock().request(request);
+        response.await.map_err(|error| match error.is_connect() || is_tls(&error) {
             true => connect_failure(&error),
             false => failure(FailureKind::Disconnected, &error),
         })
     }
+}
+
+fn new_client(connector: &HttpsConnector<HttpConnector>, connections: usize) -> HttpClient {
+    let mut builder = Client::builder(TokioExecutor::new());
+    builder.pool_timer(TokioTimer::new()).pool_max_idle_per_host(connections).build(connector.clone())
 }
 
 /// Whether a text can follow the address in a URL without changing it.

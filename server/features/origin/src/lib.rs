@@ -29,6 +29,7 @@ mod source_index;
 mod sql;
 mod stats;
 mod trigger;
+mod url;
 
 pub use audit::{AuditCheck, AuditFinding, AuditLoadResult, Auditor, EntryStamp, FeedProgress, ValueDigest};
 pub use cache_control::Lifetime;

@@ -7,7 +7,7 @@ use crate::error::{FailureKind, LoadError};
 use crate::health::{Attempt, BreakerTerms, Health, Hold, Suspension};
 use crate::http::HttpOrigin;
 use crate::load::LoadRequest;
-use crate::scheduler::{Lane, Scheduler};
+use crate::scheduler::{Lane, Scheduler, Ticket};
 use crate::source::{Source, SourceId};
 use crate::stats::{LoadCounts, OriginStats};
 use larder_rules::rate_limiter::RateLimiter;
@@ -69,7 +69,8 @@ struct Admission {
 impl Admission {
     /// Wakes the requests that get a connection.
     fn dispatch(&mut self) {
-        while let Some(waker) = self.scheduler.grant(self.sources.len(), |source| self.health.is_failing(source)) {
+        let is_failing = |source| self.health.is_failing(source);
+        while let Some(waker) = self.scheduler.grant(self.sources.len(), is_failing, Instant::now()) {
             // A request that has given up returns the connection with its `Turn`.
             let _ = waker.send(());
         }
@@ -85,7 +86,16 @@ impl Admission {
 struct Turn<'a> {
     origin: &'a Origin,
     lane: Lane,
-    ticket: u64,
+    ticket: Ticket,
+    /// When it got its connection.
+    granted: Instant,
+}
+
+impl Turn<'_> {
+    /// Tells the scheduler how long the request has taken, and whether its deadline has ended it.
+    fn record(&self, was_cut: bool) {
+        self.origin.admission.lock().scheduler.record(&self.lane, self.granted.elapsed(), was_cut);
+    }
 }
 
 impl Drop for Turn<'_> {
@@ -270,9 +280,7 @@ impl Origin {
         let key = loads.iter().fold(0u64, |sum, load| sum.wrapping_add(self.key_hasher.hash_one(&load.key)));
         let attempt = Attempt { source: load.source.id, key, batch: load.batch, terms: load.breaker_terms };
         let admitted = timeout_at(deadline, self.admit(load, loads.len() as u64, &attempt)).await;
-        let _turn = admitted
-            .map_err(|_| FailureKind::Busy)?
-            .map_err(|why| LoadError::new(FailureKind::BreakerOpen, why.text()))?;
+        let turn = admitted.map_err(|_| FailureKind::Busy)??;
         let left = deadline.saturating_duration_since(Instant::now());
         if left.is_zero() {
             return Err(FailureKind::Busy.into());
@@ -285,6 +293,13 @@ impl Origin {
             let result = timeout_at(deadline, send()).await;
             let now = Instant::now();
             load.source.counts().into_iter().for_each(|counts| counts.record_time(now - sent));
+            if !result.as_ref().is_ok_and(Result::is_err) {
+                turn.record(result.is_err());
+            }
+            match &self.backend {
+                Backend::Http(http) if result.is_err() => http.give_up_connections(),
+                _ => {}
+            }
             let result = match result {
                 Ok(result) => result,
                 // Most of the time was spent in the queue, which says nothing about the origin's health.
@@ -314,30 +329,41 @@ impl Origin {
     }
 
     /// Waits for a connection and for the rate limit.
-    async fn admit(&self, load: &LoadRequest, keys: u64, attempt: &Attempt) -> Result<Turn<'_>, Suspension> {
-        let check = || self.admission.lock().health.check(attempt, Instant::now());
+    async fn admit(&self, load: &LoadRequest, keys: u64, attempt: &Attempt) -> Result<Turn<'_>, LoadError> {
+        let suspended = |why: Suspension| LoadError::new(FailureKind::BreakerOpen, why.text());
+        let check = || self.admission.lock().health.check(attempt, Instant::now()).map_err(suspended);
         check()?;
         for counts in load.source.counts() {
             counts.queued.fetch_add(keys, Relaxed);
         }
         let _queued = QueuedKeys { source: &load.source, count: keys };
         let (waker, granted) = oneshot::channel();
-        let turn = self.enter_lane(load, attempt, waker);
-        granted.await.expect("the scheduler keeps the waker until it is used or the turn is dropped");
+        let mut turn = self.enter_lane(load, attempt, waker);
+        granted.await.map_err(|_| FailureKind::Busy)?;
+        turn.granted = Instant::now();
         while let Err(wait_ms) = check().map(|()| self.admit_rate())? {
             sleep(Duration::from_millis(wait_ms)).await;
         }
-        let begun = self.admission.lock().health.begin(attempt, Instant::now());
-        begun.map(|()| turn)
+        self.admission.lock().health.begin(attempt, Instant::now()).map_err(suspended)?;
+        Ok(turn)
+    }
+
+    /// Waits until the rate limit allows a further query of a request.
+    #[cfg(feature = "sql")]
+    pub(crate) async fn wait_for_rate(&self) {
+        while let Err(wait_ms) = self.admit_rate() {
+            sleep(Duration::from_millis(wait_ms)).await;
+        }
     }
 
     fn enter_lane(&self, load: &LoadRequest, attempt: &Attempt, waker: oneshot::Sender<()>) -> Turn<'_> {
         let mut admission = self.admission.lock();
-        let is_repeat = admission.health.is_repeat(attempt, Instant::now());
+        let now = Instant::now();
+        let is_repeat = admission.health.is_repeat(attempt, now);
         let lane = Lane { source: attempt.source, rule: load.rule_prefix.clone(), is_repeat };
-        let ticket = admission.scheduler.enter(&lane, load.concurrency, waker);
+        let ticket = admission.scheduler.enter(&lane, load.concurrency, load.deadline, waker, now);
         admission.dispatch();
-        Turn { origin: self, lane, ticket }
+        Turn { origin: self, lane, ticket, granted: now }
     }
 
     /// The error is the time to wait, in milliseconds.

@@ -2,12 +2,20 @@
 //!
 //! A source that is not alone gets three quarters of the connections at most. The last free ones are kept for sources that
 //! have none. Keys that have failed lately get half of what their source may use.
+//!
+//! In overload, the oldest request of a lane has too little time left, and sending it would only waste the origin's work. So a
+//! connection goes to the oldest one that can still finish, as the lane's [`Pace`] tells. Those that cannot are refused early.
+
+mod pace;
 
 use crate::source::SourceId;
 use larder_base::hash::ProcessHasher;
-use std::collections::{BTreeMap, HashMap};
+use pace::Pace;
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::Hash;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// The requests that wait in one line.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -19,12 +27,37 @@ pub(crate) struct Lane {
     pub(crate) is_repeat: bool,
 }
 
+/// Identifies a request. Tickets are in the order of their deadlines.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct Ticket {
+    deadline: Instant,
+    number: u64,
+}
+
+impl Ticket {
+    /// Precedes the tickets of all requests that last until this time.
+    fn first_until(deadline: Instant) -> Ticket {
+        Ticket { deadline, number: 0 }
+    }
+}
+
 struct LaneState<W> {
-    active: usize,
+    active: HashSet<Ticket, ProcessHasher>,
     /// The rule's `origin-concurrency`, as of the newest request.
     concurrency: Option<usize>,
-    /// By ticket.
-    waiting: BTreeMap<u64, W>,
+    waiting: BTreeMap<Ticket, W>,
+    /// It ends with the lane's last request, so it is never out of date.
+    pace: Pace,
+}
+
+impl<W> LaneState<W> {
+    /// Drops the wakers of the requests that not even the quickest answer would reach in time.
+    fn refuse_late(&mut self, now: Instant) {
+        let first = Ticket::first_until(now + self.pace.quick());
+        while let Some(late) = self.waiting.first_entry().filter(|oldest| *oldest.key() < first) {
+            late.remove();
+        }
+    }
 }
 
 /// Decides which request gets the next connection. `W` is what wakes a request.
@@ -50,26 +83,46 @@ impl<W> Scheduler<W> {
         }
     }
 
-    /// Adds a request to a lane. Returns the ticket with which it has to [`Scheduler::leave`].
-    pub(crate) fn enter(&mut self, lane: &Lane, concurrency: Option<usize>, waker: W) -> u64 {
-        let empty = LaneState { active: 0, concurrency, waiting: BTreeMap::new() };
-        let state = self.lanes.entry(lane.clone()).or_insert(empty);
+    /// Adds a request to a lane. Returns the ticket with which it has to [`Scheduler::leave`]. If the request cannot end by its
+    /// deadline, the waker is dropped, now or later.
+    pub(crate) fn enter(
+        &mut self,
+        lane: &Lane,
+        concurrency: Option<usize>,
+        deadline: Instant,
+        waker: W,
+        now: Instant,
+    ) -> Ticket {
+        let empty = || LaneState { active: HashSet::default(), concurrency, waiting: BTreeMap::new(), pace: Pace::default() };
+        let state = self.lanes.entry(lane.clone()).or_insert_with(empty);
         self.last_ticket += 1;
+        let ticket = Ticket { deadline, number: self.last_ticket };
         state.concurrency = concurrency;
-        state.waiting.insert(self.last_ticket, waker);
-        self.last_ticket
+        state.refuse_late(now);
+        let rounds_ahead = state.waiting.len() / self.connections.min(concurrency.unwrap_or(usize::MAX)).max(1);
+        if rounds_ahead == 0 || now + state.pace.quick() * (rounds_ahead as u32 + 1) <= deadline {
+            state.waiting.insert(ticket, waker);
+        }
+        ticket
     }
 
-    /// Removes a request, whether it waits or has a connection.
-    pub(crate) fn leave(&mut self, lane: &Lane, ticket: u64) {
+    /// Notes for how long a request has had its connection, and whether its deadline has ended that.
+    pub(crate) fn record(&mut self, lane: &Lane, time: Duration, was_cut: bool) {
+        if let Some(state) = self.lanes.get_mut(lane) {
+            state.pace.record(time, was_cut);
+        }
+    }
+
+    /// Removes a request, whether it waits, has a connection or was refused.
+    pub(crate) fn leave(&mut self, lane: &Lane, ticket: Ticket) {
         let Some(state) = self.lanes.get_mut(lane) else { return };
-        if state.waiting.remove(&ticket).is_none() {
-            state.active -= 1;
+        state.waiting.remove(&ticket);
+        if state.active.remove(&ticket) {
             self.active -= 1;
             count_down(&mut self.active_by_source, &lane.source);
             count_down(&mut self.active_by_rule, &lane.rule);
         }
-        if state.active == 0 && state.waiting.is_empty() {
+        if state.active.is_empty() && state.waiting.is_empty() {
             self.lanes.remove(lane);
         }
     }
@@ -77,22 +130,29 @@ impl<W> Scheduler<W> {
     /// Gives a connection to a request of the source that has the fewest. `sources` is the origin's number of them.
     ///
     /// A failing source sends its newest request. The oldest has too little time left to show whether the origin answers.
-    pub(crate) fn grant(&mut self, sources: usize, is_failing: impl Fn(SourceId) -> bool) -> Option<W> {
+    pub(crate) fn grant(&mut self, sources: usize, is_failing: impl Fn(SourceId) -> bool, now: Instant) -> Option<W> {
         if self.active >= self.connections {
             return None;
         }
+        for state in self.lanes.values_mut() {
+            state.refuse_late(now);
+        }
         let candidates = self.lanes.iter().filter_map(|(lane, state)| {
             let (oldest, _) = state.waiting.first_key_value()?;
-            self.has_room(lane, state, sources).then(|| (self.active_of(lane.source), *oldest, lane))
+            self.has_room(lane, state, sources).then(|| (self.active_of(lane.source), oldest.number, lane))
         });
         let lane = candidates.min_by_key(|(active, oldest, _)| (*active, *oldest))?.2.clone();
         let state = self.lanes.get_mut(&lane)?;
-        let (_, waker) = if is_failing(lane.source) { state.waiting.pop_last() } else { state.waiting.pop_first() }?;
-        state.active += 1;
+        let newest = *state.waiting.last_key_value()?.0;
+        let ticket = match state.waiting.range(Ticket::first_until(now + state.pace.slow())..).next() {
+            Some((in_time, _)) if !is_failing(lane.source) => *in_time,
+            _ => newest,
+        };
+        state.active.insert(ticket);
         self.active += 1;
         *self.active_by_source.entry(lane.source).or_default() += 1;
         *self.active_by_rule.entry(lane.rule).or_default() += 1;
-        Some(waker)
+        state.waiting.remove(&ticket)
     }
 
     fn active_of(&self, source: SourceId) -> usize {
@@ -108,7 +168,7 @@ impl<W> Scheduler<W> {
         own < share
             && (own == 0 || self.connections - self.active > reserve.min(idle_sources))
             && self.active_by_rule.get(&lane.rule).is_none_or(|active| *active < concurrency)
-            && (!lane.is_repeat || state.active < share.min(concurrency).div_ceil(2))
+            && (!lane.is_repeat || state.active.len() < share.min(concurrency).div_ceil(2))
     }
 }
 
@@ -128,6 +188,10 @@ pub(crate) fn has_room_in_queue(own: u64, free: u64, is_shared: bool) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::sync::LazyLock;
+
+    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+    const TIMEOUT: Duration = Duration::from_secs(3);
 
     fn lane(source: u64, rule: &str) -> Lane {
         Lane { source: SourceId(source), rule: rule.as_bytes().into(), is_repeat: false }
@@ -136,9 +200,9 @@ mod tests {
     /// Adds 20 requests, and returns how many requests get a connection.
     fn flood(scheduler: &mut Scheduler<u64>, sources: usize, lane: &Lane, concurrency: Option<usize>) -> usize {
         for _ in 0..20 {
-            scheduler.enter(lane, concurrency, lane.source.0);
+            scheduler.enter(lane, concurrency, *START + TIMEOUT, lane.source.0, *START);
         }
-        std::iter::from_fn(|| scheduler.grant(sources, |_| false)).count()
+        std::iter::from_fn(|| scheduler.grant(sources, |_| false, *START)).count()
     }
 
     #[test]
@@ -160,8 +224,8 @@ mod tests {
         let mut scheduler = Scheduler::new(8);
         flood(&mut scheduler, 2, &lane(0, "a"), None);
         flood(&mut scheduler, 2, &lane(1, "b"), None);
-        scheduler.leave(&lane(0, "a"), 1);
-        assert_eq!(scheduler.grant(2, |_| false), Some(1));
+        scheduler.leave(&lane(0, "a"), Ticket { deadline: *START + TIMEOUT, number: 1 });
+        assert_eq!(scheduler.grant(2, |_| false, *START), Some(1));
     }
 
     #[test]
@@ -184,12 +248,60 @@ mod tests {
     fn a_failing_source_sends_its_newest_request_and_nothing_is_left_behind() {
         let mut scheduler = Scheduler::new(8);
         let lane = lane(0, "a");
-        let tickets = ["old", "middle", "new"].map(|name| scheduler.enter(&lane, None, name));
-        assert_eq!([true, false].map(|is_failing| scheduler.grant(1, |_| is_failing)), [Some("new"), Some("old")]);
+        let tickets = ["old", "middle", "new"].map(|name| scheduler.enter(&lane, None, *START + TIMEOUT, name, *START));
+        assert_eq!([true, false].map(|is_failing| scheduler.grant(1, |_| is_failing, *START)), [Some("new"), Some("old")]);
         tickets.into_iter().for_each(|ticket| scheduler.leave(&lane, ticket));
         assert_eq!(scheduler.active, 0);
         assert!(scheduler.lanes.is_empty() && scheduler.active_by_source.is_empty());
         assert!(scheduler.active_by_rule.is_empty());
+    }
+
+    /// A minute of evenly spread requests to eight connections. Returns the answers as a share of the capacity, and the share
+    /// of the requests that are refused within a second.
+    fn simulate(query_ms: u32, load: f64) -> (f64, f64) {
+        let mut scheduler = Scheduler::new(8);
+        let lane = lane(0, "a");
+        let query = Duration::from_millis(query_ms.into());
+        let per_ms = 8.0 / f64::from(query_ms);
+        // Each request has its start, and a waker that shows whether the scheduler still has it.
+        let mut requests: Vec<(Ticket, Arc<usize>)> = Vec::new();
+        let mut waiting: Vec<usize> = Vec::new();
+        let mut running: Vec<(Ticket, Instant)> = Vec::new();
+        let mut answered = 0;
+        let mut refused_early = 0;
+        for ms in (0..60_000).step_by(5) {
+            let now = *START + Duration::from_millis(ms);
+            for (ticket, since) in running.extract_if(.., |(it, since)| now >= it.deadline.min(*since + query)) {
+                answered += u32::from(now - since >= query);
+                scheduler.record(&lane, now - since, now - since < query);
+                scheduler.leave(&lane, ticket);
+            }
+            while (requests.len() as f64) < ms as f64 * per_ms * load {
+                let waker = Arc::new(requests.len());
+                waiting.push(*waker);
+                requests.push((scheduler.enter(&lane, None, now + TIMEOUT, waker.clone(), now), waker));
+            }
+            while let Some(at) = scheduler.grant(1, |_| false, now) {
+                waiting.retain(|other| *other != *at);
+                running.push((requests[*at].0, now));
+            }
+            for at in waiting.extract_if(.., |at| Arc::strong_count(&requests[*at].1) == 1) {
+                refused_early += u32::from(requests[at].0.deadline - now >= TIMEOUT - Duration::from_secs(1));
+                scheduler.leave(&lane, requests[at].0);
+            }
+        }
+        (f64::from(answered) / (60_000.0 * per_ms), f64::from(refused_early) / requests.len() as f64)
+    }
+
+    #[test]
+    fn in_overload_the_origin_works_for_requests_that_can_finish() {
+        for query_ms in [100, 1000, 2000, 2800] {
+            let (answered, refused) = simulate(query_ms, 0.9);
+            assert!(answered > 0.84 && refused == 0.0, "{query_ms} ms: {answered}, {refused}");
+            assert!(simulate(query_ms, 2.0).0 > 0.85, "{query_ms} ms");
+            let (answered, refused) = simulate(query_ms, 10.0);
+            assert!(answered > 0.9 && refused > 0.6, "{query_ms} ms: {answered}, {refused}");
+        }
     }
 
     #[test]

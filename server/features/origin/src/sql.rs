@@ -5,8 +5,10 @@ mod capture;
 mod database_url;
 mod driver;
 mod failures;
+mod hosts;
 mod log;
 mod mysql;
+mod pool;
 mod postgres;
 mod read_sets;
 mod rows;
@@ -23,42 +25,44 @@ use crate::config::OriginFileProblem;
 use crate::error::{FailureKind, LoadError};
 use crate::host::Host;
 use crate::load::{LoadRequest, Loaded, load_one};
-use crate::origin::{Backend, Origin};
+use crate::origin::{Backend, Origin, OriginLimits};
 use crate::pattern::{PartType, Template};
 use crate::source::{Shape, Source};
 pub(crate) use background::{BackgroundTasks, ListenAddress, check_listener, start_background_tasks};
 pub(crate) use capture::{NO_READER_YET, check_capture};
 pub(crate) use driver::DatabaseLogin;
-use driver::{Address, SqlConnection};
+use driver::Address;
 pub(crate) use log::LogSettings;
 use parking_lot::Mutex;
+use pool::Pool;
 pub(crate) use read_sets::Recording;
 use rows::{RowSink, ValueBuilder};
 use statement::{Parameter, QueryOutcome, ResultColumn, Statement};
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
+use std::sync::Arc;
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::Instrument;
 
-/// A connection that has been idle for longer is not used again. Firewalls drop such connections silently.
-const IDLE_MAX: Duration = Duration::from_secs(120);
+/// A row may take this many times `max-size` on the wire, and a margin more. PostgreSQL writes a byte as up to four.
+const WIRE_FACTOR: usize = 4;
+const WIRE_MARGIN: usize = 256 << 10;
 
-/// A database, and the pool of its connections. [`Origin::request`] limits their number.
+/// A database, and the pool of its connections. [`Origin::request`] decides which load gets the next one.
 pub(crate) struct SqlOrigin {
-    address: Address,
-    /// Each with the time of its last use, the newest last.
-    idle: Mutex<Vec<(SqlConnection, Instant)>>,
-    /// Counts how often all connections were given up. It changes under the lock of `idle`.
-    generation: AtomicU64,
+    address: Arc<Address>,
+    pool: Pool,
     /// The prefixes of the rules whose bulk query the log has warned of.
     unusable_bulks: Mutex<HashSet<String>>,
 }
 
 impl Origin {
-    fn sql(&self) -> &SqlOrigin {
+    /// Whether `||` in its queries is `OR`, as far as the URL tells.
+    pub(crate) fn takes_pipes_for_or(&self) -> bool {
+        matches!(&*self.sql().address, Address::MySql(address) if address.takes_pipes_for_or())
+    }
+
+    pub(crate) fn sql(&self) -> &SqlOrigin {
         let Backend::Sql(sql) = &self.backend else { unreachable!("only SQL origins have queries and channels") };
         sql
     }
@@ -66,13 +70,19 @@ impl Origin {
 
 impl SqlOrigin {
     /// Weaknesses of the link are logged, with the origin's `name`.
-    pub(crate) fn new(name: &str, login: &DatabaseLogin) -> Result<SqlOrigin, OriginFileProblem> {
-        Ok(SqlOrigin {
-            address: Address::parse(login, |warning| tracing::warn!(origin = name, "{warning}"))?,
-            idle: Mutex::default(),
-            generation: AtomicU64::new(0),
-            unusable_bulks: Mutex::default(),
-        })
+    pub(crate) fn new(name: &str, login: &DatabaseLogin, limits: &OriginLimits) -> Result<SqlOrigin, OriginFileProblem> {
+        let address = Arc::new(Address::parse(login, |warning| tracing::warn!(origin = name, "{warning}"))?);
+        let pool = Pool::new(address.clone(), limits.connections, limits.timeout);
+        Ok(SqlOrigin { address, pool, unusable_bulks: Mutex::default() })
+    }
+
+    /// Whether two connections may see different rows, since the URL has several hosts.
+    pub(crate) fn may_reach_several_servers(&self) -> bool {
+        match &*self.address {
+            Address::Postgres(address) => address.may_reach_several_servers(),
+            Address::MySql(address) => address.may_reach_several_servers(),
+            Address::Sqlite(_) => false,
+        }
     }
 
     pub(crate) async fn load(&self, request: &LoadRequest, parts: &[String]) -> Result<Loaded, LoadError> {
@@ -87,21 +97,20 @@ impl SqlOrigin {
     }
 
     /// Connects and logs in. The caller limits the time.
-    pub(crate) async fn check_connection(&self, origin: &Origin) -> Result<(), LoadError> {
-        self.connection(origin).await.map(drop)
+    pub(crate) async fn check_connection(&self) -> Result<(), LoadError> {
+        self.pool.lend().await.map(drop)
     }
 
     /// Prepares the queries of a source without running them, and checks their columns. Returns each problem with the name
     /// of its field, which is `url` if there is no connection.
     pub(crate) async fn check(&self, source: &Source) -> Vec<(&'static str, LoadError)> {
-        let connection = timeout(source.origin.timeout(), self.connection(&source.origin)).await;
-        match connection.unwrap_or_else(|_| Err(FailureKind::Timeout.into())) {
-            Ok(connection) => self.idle.lock().push((connection, Instant::now())),
-            Err(error) => return vec![("url", error)],
+        let connected = timeout(source.origin.timeout(), self.check_connection()).await;
+        if let Err(error) = connected.unwrap_or_else(|_| Err(FailureKind::Timeout.into())) {
+            return vec![("url", error)];
         }
         let describe = async |statement: Statement<'static>| {
             let deadline = Instant::now() + source.origin.timeout();
-            let columns = timeout_at(deadline, self.describe(&source.origin, &statement, deadline)).await;
+            let columns = timeout_at(deadline, self.describe(&statement, deadline)).await;
             columns.unwrap_or_else(|_| Err(FailureKind::Timeout.into()))
         };
         let unfit = |why: &str| Some(LoadError::new(FailureKind::Type, why));
@@ -122,7 +131,7 @@ impl SqlOrigin {
         }
         let mut of_warm_query = None;
         if let Some(text) = &source.warm_query {
-            of_warm_query = match describe(Statement { text: text.clone(), parameters: Vec::new() }).await {
+            of_warm_query = match describe(Statement::of(text)).await {
                 Ok(Some(columns)) if columns.len() != source.part_count() => {
                     unfit("warm-query needs one column for each part of the key")
                 }
@@ -145,7 +154,7 @@ impl SqlOrigin {
         template: &Template,
         values_of: &dyn Fn(usize) -> Vec<&'a str>,
     ) -> Statement<'a> {
-        let is_postgres = matches!(self.address, Address::Postgres(_));
+        let is_postgres = matches!(*self.address, Address::Postgres(_));
         let mut parameters = Vec::new();
         let mut count = 0;
         let text = template.render(|text, part| {
@@ -165,74 +174,27 @@ impl SqlOrigin {
             text.push_str(&placeholders.join(","));
             parameters.push(Parameter { part, kind, values, is_array });
         });
-        Statement { text, parameters }
+        Statement { text, parameters, row_bytes_max: source.size_max * WIRE_FACTOR + WIRE_MARGIN }
     }
 
-    /// Runs a statement. After a failure, or if the future is dropped, its connection is closed.
     async fn query(
         &self,
         request: &LoadRequest,
         statement: &Statement<'_>,
         sink: RowSink<'_>,
     ) -> Result<QueryOutcome, LoadError> {
-        let generation = self.generation.load(Relaxed);
-        let mut connection = self.connection(&request.source.origin).await?;
-        let result = connection.query(statement, request.deadline, sink).await;
-        self.release(connection, generation, result)
+        self.pool.lend().await?.query(statement, request.deadline, sink).await
     }
 
-    async fn describe(
-        &self,
-        origin: &Origin,
-        statement: &Statement<'_>,
-        deadline: Instant,
-    ) -> Result<Option<Vec<ResultColumn>>, LoadError> {
-        let generation = self.generation.load(Relaxed);
-        let mut connection = self.connection(origin).await?;
-        let result = connection.describe(statement, deadline).await;
-        self.release(connection, generation, result)
-    }
-
-    async fn connection(&self, origin: &Origin) -> Result<SqlConnection, LoadError> {
-        let idle = {
-            let mut idle = self.idle.lock();
-            idle.retain(|(_, since)| since.elapsed() < IDLE_MAX);
-            idle.pop()
-        };
-        match idle {
-            Some((connection, _)) => Ok(connection),
-            None => self.address.connect(origin.timeout()).await,
-        }
-    }
-
-    /// Closes the idle connections, and the others when their queries end.
-    fn give_up_connections(&self) {
-        let mut idle = self.idle.lock();
-        self.generation.fetch_add(1, Relaxed);
-        idle.clear();
-    }
-
-    fn release<T>(
-        &self,
-        connection: SqlConnection,
-        generation: u64,
-        result: Result<T, LoadError>,
-    ) -> Result<T, LoadError> {
-        let mut idle = self.idle.lock();
-        match &result {
-            Ok(_) if generation == self.generation.load(Relaxed) => idle.push((connection, Instant::now())),
-            // After a restart of the database, the others are broken, too.
-            Err(error) if error.kind == FailureKind::Disconnected => idle.clear(),
-            _ => {}
-        }
-        result
+    async fn describe(&self, statement: &Statement<'_>, deadline: Instant) -> Result<Option<Vec<ResultColumn>>, LoadError> {
+        self.pool.lend().await?.describe(statement, deadline).await
     }
 
     /// Whether the rows of a bulk query make the same values as those of the rule's `query`. That is asked each time, since
     /// `ALTER TABLE` may change the columns of only one of them.
     async fn is_like_query(&self, request: &LoadRequest, bulk: &[ResultColumn]) -> Result<bool, LoadError> {
         let source = &request.source;
-        let query = self.describe(&source.origin, &self.outline(source, &source.request), request.deadline).await;
+        let query = self.describe(&self.outline(source, &source.request), request.deadline).await;
         let problem = match query {
             Ok(query) => compare_columns(source, query.as_deref(), bulk).err(),
             Err(error) if error.kind == FailureKind::Query => Some(error),
@@ -296,11 +258,14 @@ pub(crate) async fn load_bulk(host: Rc<dyn Host>, requests: Vec<LoadRequest>) {
         };
         let parts: Vec<&str> = ids.iter().map(|id| id.as_deref().unwrap_or_default()).collect();
         let query = origin.sql().query(&requests[0], &statement, &mut add);
-        let is_usable = match origin.sql().after_read_sets(&requests, &parts, &padded, query).await? {
-            QueryOutcome::Ran(columns) => {
+        let is_usable = match origin.sql().after_read_sets(&requests, &parts, &padded, query).await {
+            Ok(QueryOutcome::Ran(columns)) => {
                 columns.is_empty() || origin.sql().is_like_query(&requests[0], &columns).await?
             }
-            QueryOutcome::UnfitValue => false,
+            Ok(QueryOutcome::UnfitValue) => false,
+            // The row belongs to one of the keys, which must not fail the others.
+            Err(error) if error.kind == FailureKind::TooLarge => false,
+            Err(error) => return Err(error),
         };
         if !is_usable {
             // Each key is then loaded by its own query.

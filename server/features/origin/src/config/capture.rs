@@ -8,6 +8,7 @@ use super::{MappingEntry, OriginFile, OriginFileProblem, password_in, url_in};
 use crate::capture::{Capture, Target, TargetKeys};
 use crate::origin::Origin;
 use crate::pattern::{PartType, PatternError, Template, split_type};
+use crate::url::dialect_of;
 use crate::source::{Source, TAGS_MAX};
 use crate::sql::{DatabaseLogin, LogSettings, SqlOrigin};
 use larder_capture::{Dependent, Dialect, Mapping, Query, TAGS_PER_PART_MAX, check_query};
@@ -20,6 +21,8 @@ const LOGIN_FIELDS: [&str; 5] =
 const POSTGRES_FIELDS: [&str; 3] = ["publication", "create-publication", "capture-slot"];
 const TUNING_FIELDS: [&str; 3] = ["capture-lag-max", "capture-outage-max", "audit-rate"];
 const NEEDS_CAPTURE: &str = "this field has no effect without capture; give the origin capture = true, or remove it";
+const ONE_SERVER: &str = "with capture, a URL must lead to one server, since another one may lag behind the log; name one \
+    host, or in PostgreSQL add target_session_attrs=primary";
 /// The tags `origin:NAME` and `capture:ID`.
 const COMMON_TAGS: usize = 2;
 
@@ -43,6 +46,9 @@ pub(super) fn with_capture(mut origin: Origin, fields: &mut Fields<'_>, login: D
         let advice = "capture finds all changes in the log, and a node keeps one account of changes for an origin; remove \
             listen, and drop its triggers";
         return Err(fields.invalid("listen", advice));
+    }
+    if origin.sql().may_reach_several_servers() {
+        return Err(fields.invalid("capture", ONE_SERVER));
     }
     let mut settings = LogSettings {
         origin: origin.name.clone(),
@@ -83,10 +89,8 @@ fn read_login(origin: &mut Origin, fields: &mut Fields<'_>, settings: &mut LogSe
         return refuse(fields, &LOGIN_FIELDS, "this is the password for capture-url; add that, or remove this field");
     };
     let field = fields.place().first_of(&LOGIN_FIELDS);
-    match (origin.dialect(), url.split_once("://")) {
-        (Dialect::Postgres, Some(("postgres" | "postgresql", _)))
-        | (Dialect::Mysql, Some(("mysql" | "mariadb", _))) => {}
-        _ => return Err(fields.invalid(field, "capture-url must lead to the same kind of database as url")),
+    if dialect_of(&url) != Some(origin.dialect()) {
+        return Err(fields.invalid(field, "capture-url must lead to the same kind of database as url"));
     }
     let in_url = password_in(&url).filter(|text| !text.is_empty());
     origin.secrets.extend(password.as_deref().into_iter().chain(in_url).map(str::to_owned));
@@ -94,7 +98,10 @@ fn read_login(origin: &mut Origin, fields: &mut Fields<'_>, settings: &mut LogSe
         settings.login.password = password;
     }
     settings.login.url = url;
-    SqlOrigin::new(&origin.name, &settings.login).map_err(|problem| fields.error(field, problem))?;
+    let log = SqlOrigin::new(&origin.name, &settings.login, &origin.limits);
+    if log.map_err(|problem| fields.error(field, problem))?.may_reach_several_servers() {
+        return Err(fields.invalid(field, ONE_SERVER));
+    }
     settings.is_separate = true;
     Ok(())
 }

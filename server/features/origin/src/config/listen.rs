@@ -1,9 +1,11 @@
 //! The field `listen-url`: a direct connection for notifications, where `url` leads to a pooler.
 
 use super::fields::{Fields, Parsed};
-use super::{password_in, url_in};
+use super::url_in;
 use crate::origin::Origin;
 use crate::sql::{DatabaseLogin, ListenAddress};
+use crate::url::{dialect_of, password_in};
+use larder_capture::Dialect;
 
 const FIELD: &str = "listen-url";
 
@@ -15,7 +17,7 @@ pub(super) fn with_address(mut origin: Origin, fields: &mut Fields<'_>, loads: &
     if origin.channel.is_none() {
         return Err(fields.invalid(FIELD, "listen-url has no effect without a channel; add listen, or remove it"));
     }
-    if !matches!(url.split_once("://"), Some(("postgres" | "postgresql", _))) {
+    if dialect_of(&url) != Some(Dialect::Postgres) {
         return Err(fields.invalid(FIELD, "listen-url must have the form postgres://USER@HOST/DATABASE"));
     }
     let own_password = password_in(&url).filter(|text| !text.is_empty());

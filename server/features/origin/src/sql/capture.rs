@@ -35,7 +35,7 @@ use tokio::time::{Instant, sleep, timeout};
 impl Origin {
     /// The kind of database of an SQL origin.
     pub(crate) fn dialect(&self) -> Dialect {
-        match self.sql().address {
+        match *self.sql().address {
             Address::Postgres(_) => Dialect::Postgres,
             Address::MySql(_) => Dialect::Mysql,
             Address::Sqlite(_) => Dialect::Sqlite,
@@ -116,7 +116,7 @@ pub(super) async fn receive_feed(origin: &Origin, capture: &Capture, host: &dyn 
         }
         if receiver.problem().is_some() != had_problem {
             // After a failover, they may lead to the old server, whose values no change would ever invalidate.
-            origin.sql().give_up_connections();
+            origin.sql().pool.give_up_connections();
         }
         refusals.set(u32::try_from(missing.saturating_sub(earlier_refusals)).unwrap_or(u32::MAX));
         pass_on(origin, host, &receiver, events);
@@ -145,7 +145,7 @@ fn pass_on(origin: &Origin, host: &dyn Host, receiver: &FeedReceiver, events: Ve
             ListenerEvent::Lost(problem) if problem != NO_READER_YET => {
                 tracing::warn!(origin = origin.name, "changes are lost, so all keys are stale: {problem}");
             }
-            ListenerEvent::Proven { .. } => origin.sql().give_up_connections(),
+            ListenerEvent::Proven { .. } => origin.sql().pool.give_up_connections(),
             _ => {}
         }
         host.follow(origin, event);

@@ -1,29 +1,134 @@
-//! The parts of a database's URL, and the environment variables that complete them.
+//! What the URL of a database says, as one list of options.
+//!
+//! An option is followed, known to be harmless, or refused. One that is merely ignored could choose another server, user or
+//! schema in the user's own client.
 
+use crate::config::OriginFileProblem;
+use crate::url::{UrlPieces, is_option_name};
 use percent_encoding::percent_decode_str;
-use url_parser::Url;
 
-/// What precedes the options in the URL of a server, decoded.
-pub(super) struct ServerUrl {
-    pub(super) host: Option<String>,
-    pub(super) port: Option<u16>,
-    pub(super) user: Option<String>,
-    pub(super) password: Option<String>,
-    pub(super) database: Option<String>,
+/// The options that a driver follows. Each row has a name, and then the names that other clients have for it.
+pub(super) type FollowedOptions = &'static [&'static [&'static str]];
+
+/// Options for the pools, timeouts, caches and conversions of other clients. In lower case, and without `_` and `-`.
+const HARMLESS: &str = "advisorylocks allowmultiqueries allowpublickeyretrieval assumeminserverversion autocommit \
+    autoreconnect autosave binaryparameters binarytransfer cacheprepstmts cacheresultsetmetadata \
+    cacheserverconfiguration characterencoding charset checkouttimeout clientencoding compress connectionlimit \
+    connectiontimezone connhealthchecks connmaxage createdatabaseifnotexist datestrings defaultfetchsize \
+    defaultqueryexecmode defaultrowfetchsize disableserversidecursors elidesetautocommits encoding hostrecheckseconds \
+    idletimeout interpolateparams isolationlevel keepalives keepalivescount keepalivesidle keepalivesinterval loc \
+    localinfile loggerlevel logintimeout maintaintimestats maxconnectionlifetime maxconnections \
+    maxidleconnectionlifetime maxthreads minconnections minmessages multiplestatements multistatements parsetime \
+    pgbouncer pool poolmaxconns poolminconns poolsize pooltimeout preferquerymode preparedstatementcachequeries \
+    preparedstatementcachesize preparedstatementcachesizemib preparedstatements preparethreshold prepstmtcachesize \
+    prepstmtcachesqllimit queuelimit readonly readtimeout reapingfrequency reconnect rewritebatchedinserts \
+    rewritebatchedstatements serversidebinding servertimezone serverversion sockettimeout statementcachecapacity \
+    statementcachesize statementlimit statementtimeout strict stringtype supa supportbignumbers tcpkeepalive \
+    tcpnodelay tcpusertimeout timeout tinyint1isbit usecompression usecursorfetch uselegacydatetimecode \
+    uselocalsessionstate useserverprepstmts useunicode waitforconnections waittimeout writetimeout \
+    zerodatetimebehavior";
+
+/// An unknown option is about security if its name contains one of these. [`TlsSettings`](super::tls::TlsSettings) judges it.
+const SECURITY_WORDS: &[&str] =
+    &["auth", "binding", "cert", "cipher", "crl", "crypt", "gss", "krb", "require", "secur", "ssl", "tls", "verif"];
+
+/// The options in which `+` is itself, as for `psql`. Elsewhere, and for JDBC, it is a space.
+const WITH_PLUS: &[&str] = &["user", "password", "dbname", "host", "socket", "passfile", "sslpassword", "timezone"];
+
+/// The decoded names and values. The user, password, hosts, ports and database before the `?` come first.
+#[derive(Default)]
+pub(super) struct DatabaseUrl {
+    pub(super) options: Vec<(String, String)>,
+    /// The names of the harmless options.
+    pub(super) ignored: Vec<String>,
 }
 
-impl ServerUrl {
-    pub(super) fn parse(url: &str) -> Option<ServerUrl> {
-        let url = Url::parse(url).ok()?;
-        let part = |text: &str| decode(text).map(|text| (!text.is_empty()).then_some(text));
-        Some(ServerUrl {
-            host: part(url.host_str().unwrap_or_default())?,
-            port: url.port(),
-            user: part(url.username())?,
-            password: part(url.password().unwrap_or_default())?,
-            database: part(url.path().trim_start_matches('/'))?,
+impl DatabaseUrl {
+    pub(super) fn parse(url: &str, followed: FollowedOptions) -> Result<DatabaseUrl, OriginFileProblem> {
+        let pieces = UrlPieces::of(url.trim()).ok_or(OriginFileProblem::Url)?;
+        let (user, password) = pieces.login.split_once(':').unwrap_or((pieces.login, ""));
+        let (hosts, ports): (Vec<&str>, Vec<&str>) = pieces.hosts.split(',').map(split_port).unzip();
+        if ports.iter().any(|port| !port.is_empty() && port.parse::<u16>().is_err()) {
+            return Err(OriginFileProblem::Url);
+        }
+        let mut found = DatabaseUrl::default();
+        let names = ["user", "password", "host", "port", "dbname"];
+        for (name, text) in names.into_iter().zip([user, password, &hosts.join(","), &ports.join(","), pieces.path]) {
+            if !text.is_empty() {
+                found.options.push((name.to_owned(), decode(text).ok_or(OriginFileProblem::Url)?));
+            }
+        }
+        for (name, text) in split_options(pieces.query) {
+            let name = decode(name).ok_or(OriginFileProblem::Url)?;
+            let own_name = followed_name(&name, followed).unwrap_or(&name);
+            let keeps_plus = WITH_PLUS.contains(&own_name) && !url.starts_with("jdbc:");
+            let value = decode(&text.replace('+', if keeps_plus { "+" } else { " " }));
+            found.add(&name, value.ok_or(OriginFileProblem::Url)?, followed)?;
+        }
+        Ok(found)
+    }
+
+    pub(super) fn add(&mut self, name: &str, value: String, followed: FollowedOptions) -> Result<(), OriginFileProblem> {
+        let plain = name.to_ascii_lowercase().replace(['_', '-'], "");
+        if let Some(own_name) = followed_name(name, followed) {
+            self.options.push((own_name.to_owned(), value));
+        } else if !is_option_name(name) {
+            return Err(OriginFileProblem::Url);
+        } else if HARMLESS.split(' ').any(|harmless| harmless == plain) {
+            self.ignored.push(name.to_owned());
+        } else if is_about_security(name) {
+            self.options.push((name.to_owned(), value));
+        } else {
+            let advice = "is unknown, and may choose another server, user or schema; remove it, or correct its name";
+            return Err(OriginFileProblem::UrlOption(name.to_owned(), advice));
+        }
+        Ok(())
+    }
+
+    /// The last value of an option with several names.
+    pub(super) fn option(&self, names: &[&str]) -> Option<String> {
+        self.options.iter().rfind(|(name, _)| names.contains(&name.as_str())).map(|(_, value)| value.clone())
+    }
+
+    /// The value of an option, unless that is empty.
+    pub(super) fn text(&self, name: &str) -> Option<String> {
+        self.option(&[name]).filter(|value| !value.is_empty())
+    }
+
+    /// Each `NAME` and value of the options `group[NAME]`.
+    pub(super) fn group<'a>(&'a self, group: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
+        self.options.iter().filter_map(move |(name, value)| {
+            Some((name.strip_prefix(group)?.strip_prefix('[')?.strip_suffix(']')?, value.as_str()))
         })
     }
+}
+
+/// A row such as `options[]` stands for all names in those brackets.
+fn followed_name(name: &str, followed: FollowedOptions) -> Option<&str> {
+    let is_in_group = |row: &&[&str]| row[0].strip_suffix(']').is_some_and(|start| name.starts_with(start));
+    if name.ends_with(']') && followed.iter().any(is_in_group) {
+        return Some(name);
+    }
+    followed.iter().find(|row| row.contains(&name)).map(|row| row[0])
+}
+
+pub(super) fn is_about_security(name: &str) -> bool {
+    let lower_case = name.to_ascii_lowercase();
+    !name.ends_with(']') && SECURITY_WORDS.iter().any(|word| lower_case.contains(*word))
+}
+
+/// Splits `host:port` or `[address]:port`.
+fn split_port(text: &str) -> (&str, &str) {
+    match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+        Some((address, port)) => (address, port.strip_prefix(':').unwrap_or(port)),
+        None => text.split_once(':').unwrap_or((text, "")),
+    }
+}
+
+/// The names and values in the query of a URL, as they are written.
+pub(super) fn split_options(query: &str) -> impl Iterator<Item = (&str, &str)> {
+    let options = query.split('&').filter(|option| !option.is_empty());
+    options.map(|option| option.split_once('=').unwrap_or((option, ""))).map(|(name, value)| (name.trim(), value.trim()))
 }
 
 /// `None` if the result is not UTF-8.
@@ -31,24 +136,11 @@ pub(super) fn decode(text: &str) -> Option<String> {
     percent_decode_str(text).decode_utf8().ok().map(String::from)
 }
 
-/// The decoded names and values in the query of a URL. `+` is a space, except in `sslpassword`.
-pub(super) fn options(url: &str) -> Vec<(String, String)> {
-    let query = url.split_once('?').and_then(|(_, query)| query.split('#').next()).unwrap_or_default();
-    let mut found = Vec::new();
-    for option in query.split('&').filter(|option| !option.is_empty()) {
-        let (name, value) = option.split_once('=').unwrap_or((option, ""));
-        let plus = if name == "sslpassword" { "+" } else { " " };
-        let decoded = |text: &str| percent_decode_str(&text.trim().replace('+', plus)).decode_utf8_lossy().into_owned();
-        found.push((decoded(name), decoded(value)));
-    }
-    found
-}
-
-/// The last value of an option with several names.
-pub(super) fn option(url: &str, names: &[&str]) -> Option<String> {
-    options(url).into_iter().rfind(|(name, _)| names.contains(&name.as_str())).map(|(_, value)| value)
-}
-
 pub(super) fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+/// The error for a value that an option cannot have.
+pub(super) fn invalid(name: &str, advice: &'static str) -> OriginFileProblem {
+    OriginFileProblem::UrlOption(name.to_owned(), advice)
 }

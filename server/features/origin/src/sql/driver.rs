@@ -1,8 +1,8 @@
 //! Connections to the three kinds of databases.
 
-use super::failures::connect_error;
+use super::failures::{SqlError, connect_error};
 use super::mysql::{MySqlAddress, MySqlSession};
-use super::postgres::{PostgresAddress, PostgresConnection, PostgresSession};
+use super::postgres::{PostgresAddress, PostgresSession};
 use super::rows::RowSink;
 use super::sqlite::{SqliteAddress, SqliteSession};
 pub(super) use super::statement::Statement;
@@ -10,6 +10,8 @@ use super::statement::{QueryOutcome, ResultColumn};
 use super::tls::TlsSettings;
 use crate::config::OriginFileProblem;
 use crate::error::LoadError;
+use crate::url::dialect_of;
+use larder_capture::Dialect;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,18 +41,26 @@ pub(crate) struct DatabaseLogin {
 
 impl Address {
     /// `warn` gets the weaknesses of the link.
-    pub(super) fn parse(login: &DatabaseLogin, warn: impl FnMut(String)) -> Result<Address, OriginFileProblem> {
+    pub(super) fn parse(login: &DatabaseLogin, mut warn: impl FnMut(String)) -> Result<Address, OriginFileProblem> {
         let DatabaseLogin { url, password, ca_file, folder } = login;
         if url.starts_with("sqlite") {
             return Ok(Address::Sqlite(Arc::new(SqliteAddress::parse(url, folder).ok_or(OriginFileProblem::Url)?)));
         }
-        let mut tls = TlsSettings::new(url, ca_file.as_deref());
+        let is_postgres = dialect_of(url) == Some(Dialect::Postgres);
+        let url = if is_postgres { PostgresAddress::options(url) } else { MySqlAddress::options(url) }?;
+        let mut tls = TlsSettings::new(&url, ca_file.as_deref());
         tls.check_files()?;
-        let address = if url.starts_with("postgres") {
-            Address::Postgres(Box::new(PostgresAddress::parse(url, password.as_deref(), &mut tls)?))
+        let address = if is_postgres {
+            Address::Postgres(Box::new(PostgresAddress::parse(&url, password.as_deref(), &mut tls)?))
         } else {
-            Address::MySql(Arc::new(MySqlAddress::parse(url, password.as_deref(), &mut tls)?))
+            Address::MySql(Arc::new(MySqlAddress::parse(&url, password.as_deref(), &mut tls)?))
         };
+        if !url.ignored.is_empty() {
+            warn(format!("these options of the URL tune other clients, and have no effect: {}", url.ignored.join(", ")));
+        }
+        // Each host has added its own.
+        tls.warnings.sort();
+        tls.warnings.dedup();
         tls.warnings.into_iter().for_each(warn);
         Ok(address)
     }
@@ -59,8 +69,7 @@ impl Address {
     pub(super) async fn connect(&self, timeout: Duration) -> Result<SqlConnection, LoadError> {
         Ok(match self {
             Address::Postgres(address) => {
-                let connection = PostgresConnection::open(address).await.map_err(connect_error)?;
-                SqlConnection::Postgres(PostgresSession::new(connection, timeout))
+                SqlConnection::Postgres(PostgresSession::open(address, timeout).await.map_err(connect_error)?)
             }
             Address::MySql(address) => {
                 SqlConnection::MySql(MySqlSession::open(address, timeout).await.map_err(connect_error)?)
@@ -71,6 +80,33 @@ impl Address {
 }
 
 impl SqlConnection {
+    /// Asks the server to end the running statement. SQLite does that when the future of a query is dropped.
+    pub(super) async fn cancel(&mut self) -> Result<(), SqlError> {
+        match self {
+            SqlConnection::Postgres(session) => session.connection().cancel().await,
+            SqlConnection::MySql(session) => session.cancel().await,
+            SqlConnection::Sqlite(_) => Ok(()),
+        }
+    }
+
+    /// Discards the rest of an answer, until the server has ended the statement or the connection fails.
+    pub(super) async fn drain(&mut self) {
+        match self {
+            SqlConnection::Postgres(session) => session.connection().drain().await,
+            SqlConnection::MySql(session) => session.drain().await,
+            SqlConnection::Sqlite(_) => {}
+        }
+    }
+
+    /// Whether a failed query has left nothing behind.
+    pub(super) fn is_idle(&mut self) -> bool {
+        match self {
+            SqlConnection::Postgres(session) => session.connection().is_idle(),
+            SqlConnection::MySql(session) => session.is_idle(),
+            SqlConnection::Sqlite(_) => true,
+        }
+    }
+
     pub(super) async fn query(
         &mut self,
         statement: &Statement<'_>,

@@ -15,6 +15,13 @@ pub(super) struct Refusal {
     pub(super) position: Option<usize>,
 }
 
+impl Refusal {
+    /// Whether MySQL has no connection left: at all, or for the user.
+    pub(super) fn is_too_many_connections(&self) -> bool {
+        matches!(self.number, Some(1040 | 1203 | 1226))
+    }
+}
+
 /// Why a connection or a query has failed. The texts are for the log.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SqlError {
@@ -29,6 +36,9 @@ pub(super) enum SqlError {
     Connection(String),
     #[error("the database has sent {0}")]
     Unreadable(String),
+    /// With the limit in bytes. The row was not received.
+    #[error("a row has more than {0} bytes")]
+    LongRow(usize),
 }
 
 impl SqlError {
@@ -39,6 +49,15 @@ impl SqlError {
 
     pub(super) fn refusal(&self) -> Option<&Refusal> {
         if let SqlError::Refused(refusal) = self { Some(refusal) } else { None }
+    }
+
+    pub(super) fn is_refused_login(&self) -> bool {
+        match self {
+            SqlError::Refused(it) if it.code.starts_with("28") => true,
+            // PgBouncer has this one code for all its errors.
+            SqlError::Refused(it) => it.code == "08P01" && it.message.ends_with("authentication failed"),
+            other => matches!(other, SqlError::Login(_)),
+        }
     }
 
     pub(super) fn has_code(&self, code: &str) -> bool {
@@ -60,12 +79,7 @@ pub(super) fn is_locked(error: &SqlError) -> bool {
 pub(super) fn connect_error(error: impl Into<SqlError>) -> LoadError {
     let error: SqlError = error.into();
     let kind = match &error {
-        SqlError::Refused(it) if it.code.starts_with("28") => FailureKind::Login,
-        // PgBouncer has this one code for all its errors.
-        SqlError::Refused(it) if it.code == "08P01" && it.message.ends_with("authentication failed") => {
-            FailureKind::Login
-        }
-        SqlError::Login(_) => FailureKind::Login,
+        _ if error.is_refused_login() => FailureKind::Login,
         SqlError::Tls(_) => FailureKind::Tls,
         _ => FailureKind::Unreachable,
     };
@@ -74,6 +88,9 @@ pub(super) fn connect_error(error: impl Into<SqlError>) -> LoadError {
 
 pub(super) fn query_error(error: impl Into<SqlError>) -> LoadError {
     let error: SqlError = error.into();
+    if matches!(error, SqlError::LongRow(_)) {
+        return LoadError::new(FailureKind::TooLarge, error);
+    }
     let Some(Refusal { code, message, number, .. }) = error.refusal() else {
         return LoadError::from(FailureKind::Disconnected).caused_by(&error);
     };
@@ -86,5 +103,7 @@ pub(super) fn query_error(error: impl Into<SqlError>) -> LoadError {
         ("40001" | "40P01" | "42P05" | "55P03" | "5", _) | (_, Some(1412 | 1615)) => FailureKind::Unavailable,
         _ => FailureKind::Query,
     };
-    LoadError::new(kind, format_args!("code {code}")).caused_by(message)
+    let error = LoadError::new(kind, format_args!("code {code}")).caused_by(message);
+    // These are the classes of violated cardinalities and of data exceptions.
+    if code.len() == 5 && (code.starts_with("21") || code.starts_with("22")) { error.of_data() } else { error }
 }

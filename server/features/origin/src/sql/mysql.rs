@@ -8,8 +8,8 @@ mod connection;
 mod login;
 mod wire;
 
-use super::failures::{SqlError, query_error};
-use super::rows::{HELD_ROWS_MAX, Row, RowSink, SqlValue, unreadable};
+use super::failures::{Refusal, SqlError, query_error};
+use super::rows::{HeldRows, Row, RowSink, SqlValue, unreadable};
 use super::statement::{QueryOutcome, ResultColumn, Statement};
 use crate::error::{FailureKind, LoadError};
 pub(super) use address::MySqlAddress;
@@ -18,6 +18,7 @@ use mysql_common::constants::{ColumnFlags, ColumnType};
 use mysql_common::packets::Column;
 use mysql_common::{Row as MySqlRow, Value};
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 pub(super) use wire::{serialized, without_panic};
@@ -26,12 +27,22 @@ pub(super) use wire::{serialized, without_panic};
 const DEFINITION_AGE_MAX: Duration = Duration::from_secs(1);
 /// The number of the character set `binary`.
 const BINARY_CHARSET: u16 = 63;
+/// The errors for a text that the character set of a column cannot hold.
+const CHARSET_ERRORS: [u16; 5] = [1267, 1270, 1271, 1366, 3988];
+/// MySQL's error for a text that is compared with a date or a time, and is none.
+const WRONG_VALUE: u16 = 1525;
+/// Tells a server from the others that an address may lead to.
+const SERVER_NAME: &str = "SELECT CONCAT_WS(' ', @@hostname, @@port, @@server_id)";
 
 /// The names of a database, a table and a column.
 type ColumnPath = [String; 3];
 
 pub(super) struct MySqlSession {
+    address: Arc<MySqlAddress>,
     connection: MySqlConnection,
+    server_name: Option<Vec<u8>>,
+    /// Whether the last statement was a `CALL`, which may have left a transaction open if it has not run to its end.
+    has_called: bool,
     decoder: Decoder,
     /// When [`Decoder::is_json`] was last emptied.
     forgotten: Instant,
@@ -45,7 +56,7 @@ struct Decoder {
 }
 
 impl MySqlSession {
-    pub(super) async fn open(address: &MySqlAddress, timeout: Duration) -> Result<MySqlSession, SqlError> {
+    pub(super) async fn open(address: &Arc<MySqlAddress>, timeout: Duration) -> Result<MySqlSession, SqlError> {
         let mut connection = MySqlConnection::open(address).await?;
         let is_mariadb = set_up_mysql(&mut connection, timeout).await?;
         let zone_suffix = match address.time_zone.as_str() {
@@ -55,7 +66,32 @@ impl MySqlSession {
             _ => "",
         };
         let decoder = Decoder { is_mariadb, zone_suffix: zone_suffix.to_owned(), is_json: HashMap::new() };
-        Ok(MySqlSession { connection, decoder, forgotten: Instant::now() })
+        Ok(MySqlSession {
+            address: address.clone(),
+            server_name: server_name(&mut connection).await?,
+            connection,
+            has_called: false,
+            decoder,
+            forgotten: Instant::now(),
+        })
+    }
+
+    /// Ends the running statement from another connection. On another server, its id would name someone else's.
+    pub(super) async fn cancel(&mut self) -> Result<(), SqlError> {
+        let mut other = self.connection.open_another(&self.address).await?;
+        if server_name(&mut other).await? != self.server_name {
+            return Err(SqlError::Connection("the address leads to another server".to_owned()));
+        }
+        other.rows(&format!("KILL QUERY {}", self.connection.id)).await.map(drop)
+    }
+
+    pub(super) async fn drain(&mut self) {
+        self.connection.drain().await;
+    }
+
+    /// Whether it can serve another load after a failure.
+    pub(super) fn is_idle(&self) -> bool {
+        self.connection.is_idle() && !self.has_called
     }
 
     pub(super) async fn query(
@@ -67,24 +103,37 @@ impl MySqlSession {
             self.decoder.is_json.clear();
             self.forgotten = Instant::now();
         }
+        self.has_called = statement.is_utility();
         loop {
             let mut columns = Vec::new();
-            let mut held: Vec<MySqlRow> = Vec::new();
+            let mut held = HeldRows::default();
             self.connection.execute(&statement.text, &statement.values()).await.map_err(query_error)?;
-            while let Some(row) = self.connection.next_row().await.map_err(query_error)? {
-                if held.is_empty() && self.decoder.unknown_column(row.columns_ref()).is_none() {
+            self.connection.limit_rows(statement.row_bytes_max);
+            loop {
+                let row = match self.connection.next_row().await {
+                    Ok(Some(row)) => row,
+                    Ok(None) => break,
+                    Err(error) if columns.is_empty() && is_unfit_value(&error, statement) => {
+                        if self.has_called {
+                            self.connection.rows("ROLLBACK AND NO CHAIN NO RELEASE").await.map_err(query_error)?;
+                        }
+                        return Ok(QueryOutcome::UnfitValue);
+                    }
+                    Err(error) => return Err(query_error(error)),
+                };
+                if held.rows.is_empty() && self.decoder.unknown_column(row.columns_ref()).is_none() {
                     if columns.is_empty() {
                         columns = self.decoder.result_columns(row.columns_ref());
                     }
                     sink(self.decoder.cells(&row)?)?;
-                } else if held.len() <= HELD_ROWS_MAX {
-                    held.push(row);
+                } else {
+                    held.add((0..row.len()).map(|at| bytes_of(&row, at).len()).sum(), row);
                 }
             }
-            let Some(first) = held.first() else { return Ok(QueryOutcome::Ran(columns)) };
+            let Some(first) = held.rows.first() else { return Ok(QueryOutcome::Ran(columns)) };
             self.read_definitions(first.columns_ref()).await?;
-            if held.len() <= HELD_ROWS_MAX {
-                for row in &held {
+            if !held.is_cut {
+                for row in &held.rows {
                     sink(self.decoder.cells(row)?)?;
                 }
                 return Ok(QueryOutcome::Ran(self.decoder.result_columns(first.columns_ref())));
@@ -120,6 +169,22 @@ impl MySqlSession {
             .iter()
             .any(|quote| definition.contains(&format!("CHECK (json_valid({}))", quoted(column, quote)))))
     }
+}
+
+/// `None` if a proxy does not tell it.
+async fn server_name(connection: &mut MySqlConnection) -> Result<Option<Vec<u8>>, SqlError> {
+    match connection.rows(SERVER_NAME).await {
+        Err(SqlError::Refused(_)) => Ok(None),
+        rows => Ok(rows?.first().map(|row| bytes_of(row, 0).to_vec())),
+    }
+}
+
+/// Whether a prepared statement has failed because no column can hold one of its values.
+fn is_unfit_value(error: &SqlError, statement: &Statement<'_>) -> bool {
+    let Some(Refusal { number: Some(number), message, .. }) = error.refusal() else { return false };
+    let mut values = statement.parameters.iter().flat_map(|parameter| &parameter.values);
+    CHARSET_ERRORS.contains(number) && !statement.has_only_ascii_values()
+        || *number == WRONG_VALUE && values.any(|value| message.ends_with(&format!("'{value}'")))
 }
 
 /// Makes each statement in MySQL or MariaDB a read-only transaction of its own, which sees all committed rows and ends

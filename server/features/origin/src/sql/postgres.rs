@@ -18,12 +18,15 @@
 mod address;
 mod connection;
 mod login;
+mod scram;
+mod service;
 mod values;
 mod wire;
 
-use super::failures::{is_locked, query_error};
-use super::rows::{HELD_ROWS_MAX, Row, RowSink};
+use super::failures::{SqlError, is_locked, query_error};
+use super::rows::{HeldRows, Row, RowSink};
 use super::session_settings::{self, LOCK_PAUSE, READING};
+pub(super) use super::session_settings::literal;
 use super::statement::{Parameter, QueryOutcome, ResultColumn, Statement};
 use crate::error::{FailureKind, LoadError};
 use crate::pattern::PartType;
@@ -71,12 +74,19 @@ enum Ending {
     WrongTypes(LoadError),
     /// With the place of the error in the message, counted from 1.
     FailedAt(usize, LoadError),
+    /// The encoding of the database lacks a character of the message.
+    Untranslatable(LoadError),
 }
 
 impl PostgresSession {
-    pub(super) fn new(connection: PostgresConnection, timeout: Duration) -> PostgresSession {
-        let begin = format!("BEGIN; {}", session_settings::of_postgres(READING, timeout));
-        PostgresSession { link: Link { connection, begin, accepted: HashMap::new() }, types: TypeCatalog::default() }
+    pub(super) async fn open(address: &PostgresAddress, timeout: Duration) -> Result<PostgresSession, SqlError> {
+        let connection = PostgresConnection::open(address).await?;
+        let begin = format!("BEGIN; {}", session_settings::of_postgres(READING, timeout, &address.settings));
+        Ok(PostgresSession { link: Link { connection, begin, accepted: HashMap::new() }, types: TypeCatalog::default() })
+    }
+
+    pub(super) fn connection(&mut self) -> &mut PostgresConnection {
+        &mut self.link.connection
     }
 
     pub(super) async fn query(
@@ -84,9 +94,10 @@ impl PostgresSession {
         statement: &Statement<'_>,
         sink: RowSink<'_>,
     ) -> Result<QueryOutcome, LoadError> {
+        self.link.connection.limit_rows(statement.row_bytes_max);
         loop {
             let mut columns = Vec::new();
-            let mut held = Vec::new();
+            let mut held = HeldRows::default();
             let types = &self.types;
             let mut take = |row: PgRow| -> Result<(), LoadError> {
                 if types.knows(&row) {
@@ -94,20 +105,20 @@ impl PostgresSession {
                         columns = types.result_columns(&row);
                     }
                     sink(types.cells(&row)?)?;
-                } else if held.len() <= HELD_ROWS_MAX {
-                    held.push(row);
+                } else {
+                    held.add(row.bytes(), row);
                 }
                 Ok(())
             };
             if !self.link.run(statement, &mut take).await? {
                 return Ok(QueryOutcome::UnfitValue);
             }
-            let Some(first) = held.first() else { return Ok(QueryOutcome::Ran(columns)) };
+            let Some(first) = held.rows.first() else { return Ok(QueryOutcome::Ran(columns)) };
             let lookup = format!("{} {}\n; ROLLBACK", self.link.begin, TypeCatalog::lookup(first));
             let found = self.link.connection.rows(&lookup).await.map_err(query_error)?;
             self.types.learn(first, &found);
-            if held.len() <= HELD_ROWS_MAX {
-                for row in &held {
+            if !held.is_cut {
+                for row in &held.rows {
                     sink(self.types.cells(row)?)?;
                 }
                 return Ok(QueryOutcome::Ran(self.types.result_columns(first)));
@@ -120,7 +131,7 @@ impl PostgresSession {
         let inner = without_semicolon(&statement.text);
         let text = format!("SELECT q.* FROM (SELECT) one LEFT JOIN ({inner}\n) q ON false");
         let parameters = statement.parameters.iter().map(|it| Parameter { values: Vec::new(), ..*it }).collect();
-        match self.query(&Statement { text, parameters }, &mut |_: Row<'_>| Ok(())).await? {
+        match self.query(&Statement { text, parameters, ..*statement }, &mut |_: Row<'_>| Ok(())).await? {
             QueryOutcome::Ran(columns) => Ok(columns),
             QueryOutcome::UnfitValue => Ok(Vec::new()),
         }
@@ -135,7 +146,8 @@ impl Link {
             self.refuse_several_statements(&text).await?;
             return match self.send(&format!("{} {text}\n; ROLLBACK", self.begin), sink).await? {
                 Ending::Complete => Ok(true),
-                Ending::WrongTypes(error) | Ending::FailedAt(_, error) => Err(error),
+                Ending::Untranslatable(_) if !statement.has_only_ascii_values() => Ok(false),
+                Ending::WrongTypes(error) | Ending::FailedAt(_, error) | Ending::Untranslatable(error) => Err(error),
             };
         }
         let key = prepare(statement, &signature(statement, 0));
@@ -181,6 +193,8 @@ impl Link {
                 Ending::Complete => return Ok(Ok(true)),
                 Ending::WrongTypes(error) => return Ok(Err(error)),
                 Ending::FailedAt(position, error) => (position, error),
+                Ending::Untranslatable(error) if statement.has_only_ascii_values() => return Err(error),
+                Ending::Untranslatable(_) => return Ok(Ok(false)),
             };
             // The server counts characters, or bytes if the database has no encoding.
             let is_at = |start: usize| position == start + 1 || position == text[..start].chars().count() + 1;
@@ -233,7 +247,12 @@ impl Link {
         let is_prepared = completed > BEGIN_STATEMENTS || error.has_code("42P05");
         let position = error.refusal().and_then(|it| it.position);
         let may_repeat = is_locked(&error) && !has_rows;
+        let is_untranslatable = completed == 0 && error.has_code("22P05");
         let error = query_error(error);
+        if is_untranslatable {
+            self.connection.drain().await;
+            return Ok(Some(Ending::Untranslatable(error)));
+        }
         if completed == 0 || !matches!(error.kind, FailureKind::Query | FailureKind::Unavailable) {
             return Err(error);
         }
@@ -328,19 +347,6 @@ fn literals(parameter: &Parameter<'_>) -> Vec<String> {
 
 fn null() -> Vec<String> {
     vec!["NULL".to_owned()]
-}
-
-/// A string constant that means the same under all settings. Nothing in it has a meaning in SQL, not even a space.
-pub(super) fn literal(value: &str) -> String {
-    let mut text = "E'".to_owned();
-    for it in value.chars() {
-        if it.is_ascii_alphanumeric() || !it.is_ascii() || matches!(it, '_' | '.' | '@') {
-            text.push(it);
-        } else {
-            text.push_str(&format!("\\x{:02x}", u32::from(it)));
-        }
-    }
-    text + "'"
 }
 
 /// The text of a statement that `PREPARE` does not take, such as `CALL`, with constants for its placeholders.

@@ -15,7 +15,6 @@ use crate::source::{Source, TAGS_MAX};
 use larder_capture::{ReadSetQuery, ReadSets, UNRECORDED_TAG};
 use parking_lot::Mutex;
 use std::sync::Once;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
@@ -94,6 +93,9 @@ impl SqlOrigin {
             }
             request.read_tags.get_or_init(|| tags.iter().map(|suffix| target.tag_with(suffix)).collect());
         }
+        if spent.is_some() {
+            source.origin.wait_for_rate().await;
+        }
         let started = Instant::now();
         let result = query.await;
         if let Some(spent) = spent {
@@ -115,8 +117,7 @@ impl SqlOrigin {
         let limit = target.recording.account.lock().limit(Instant::now());
         let Some(limit) = limit.filter(|_| sets.is_useful()) else { return Ok((None, None)) };
         let statement = self.statement(source, &template_of(source, query, sets.rows_max()), values_of);
-        let generation = self.generation.load(Relaxed);
-        let mut connection = self.connection(&source.origin).await?;
+        let connection = self.pool.lend().await?;
         let mut add = |row: Row<'_>| {
             let cell = |at: usize| row.get(at).and_then(|(_, value)| value.bytes());
             let set = cell(0).and_then(|digits| str::from_utf8(digits).ok()?.parse().ok());
@@ -127,7 +128,7 @@ impl SqlOrigin {
         let started = Instant::now();
         let limit = limit.min(request.deadline.saturating_duration_since(started) / 2);
         let result = timeout(limit, connection.query(&statement, request.deadline, &mut add)).await;
-        let error = match self.release(connection, generation, result.unwrap_or(Err(FailureKind::Timeout.into()))) {
+        let error = match result.unwrap_or(Err(FailureKind::Timeout.into())) {
             Ok(QueryOutcome::Ran(_)) => return Ok((Some(sets), Some(started.elapsed()))),
             Ok(QueryOutcome::UnfitValue) => return Ok((None, None)),
             Err(error) if error.kind == FailureKind::Disconnected => return Err(error),

@@ -5,8 +5,33 @@ use crate::load::{Loaded, Value};
 use crate::source::{Shape, Source};
 use base64::Engine;
 
-/// The most rows that wait while the types of their columns are looked up. A query with more is repeated afterwards.
-pub(super) const HELD_ROWS_MAX: usize = 1024;
+/// The limits of [`HeldRows`].
+const HELD_ROWS_MAX: usize = 1024;
+const HELD_BYTES_MAX: usize = 4 << 20;
+
+/// Rows that wait while the types of their columns are looked up. The first one always fits.
+pub(super) struct HeldRows<R> {
+    pub(super) rows: Vec<R>,
+    bytes: usize,
+    /// Whether some did not fit, so that the query has to be repeated.
+    pub(super) is_cut: bool,
+}
+
+impl<R> Default for HeldRows<R> {
+    fn default() -> HeldRows<R> {
+        HeldRows { rows: Vec::new(), bytes: 0, is_cut: false }
+    }
+}
+
+impl<R> HeldRows<R> {
+    pub(super) fn add(&mut self, bytes: usize, row: R) {
+        self.is_cut |= self.rows.len() >= HELD_ROWS_MAX || self.bytes >= HELD_BYTES_MAX;
+        if !self.is_cut {
+            self.bytes += bytes;
+            self.rows.push(row);
+        }
+    }
+}
 
 /// The value of a column in a row.
 pub(super) enum SqlValue {

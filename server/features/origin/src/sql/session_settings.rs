@@ -16,14 +16,31 @@ pub(super) const LOCK_PAUSE: Duration = Duration::from_millis(25);
 ///
 /// A statement keeps its locks while it waits for the next one. If a migration then needs one of them, the server aborts
 /// the migration after `deadlock_timeout`. So each wait ends long before that, and the caller tries again.
-pub(super) fn of_postgres(mode: &str, timeout: Duration) -> String {
+///
+/// `of_url` has the names and values of further settings, which these override.
+pub(super) fn of_postgres(mode: &str, timeout: Duration, of_url: &[(String, String)]) -> String {
+    let call = |(name, value): &(String, String)| format!("set_config({}, {}, true), ", literal(name), literal(value));
     format!(
-        "SET TRANSACTION ISOLATION LEVEL {mode}; SELECT WHERE concat(\
+        "SET TRANSACTION ISOLATION LEVEL {mode}; SELECT WHERE concat({}\
          set_config('statement_timeout', '{}', true), set_config('extra_float_digits', '3', true), \
          set_config('lock_timeout', \
          least(100, ceil(100 * date_part('epoch', current_setting('deadlock_timeout')::interval)))::text, true)) = '';",
+        of_url.iter().map(call).collect::<String>(),
         timeout.as_millis()
     )
+}
+
+/// A string constant of PostgreSQL that means the same under all settings. Nothing in it has a meaning in SQL, not even a space.
+pub(super) fn literal(value: &str) -> String {
+    let mut text = "E'".to_owned();
+    for it in value.chars() {
+        if it.is_ascii_alphanumeric() || !it.is_ascii() || matches!(it, '_' | '.' | '@') {
+            text.push(it);
+        } else {
+            text.push_str(&format!("\\x{:02x}", u32::from(it)));
+        }
+    }
+    text + "'"
 }
 
 /// What capture adds to [`of_postgres`]. The planner overrates queries on the catalogs so much that it would compile them,
@@ -34,11 +51,13 @@ pub(super) const OF_POSTGRES_CAPTURE: &str = "SET LOCAL jit = off; SET LOCAL syn
 
 /// For the replication connection, which has no pooler. It lifts the role's time limits, and fixes how values are written.
 /// A silent node holds up the server's shutdown, and makes it retain the log, for `wal_sender_timeout`.
+/// A database without an encoding holds any bytes, and would refuse to send some as UTF-8.
 pub(super) const OF_POSTGRES_STREAM: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
     SELECT set_config(name, value, false) FROM (VALUES ('default_transaction_isolation', 'read committed'),
       ('statement_timeout', '0'), ('lock_timeout', '0'), ('transaction_timeout', '0'), ('wal_sender_timeout', '5s'),
-      ('extra_float_digits', '3'), ('DateStyle', 'ISO')) wanted(name, value)
-    WHERE current_setting(name, true) IS NOT NULL";
+      ('extra_float_digits', '3'), ('DateStyle', 'ISO'), ('TimeZone', 'UTC')) wanted(name, value)
+    WHERE current_setting(name, true) IS NOT NULL;
+    SELECT set_config('client_encoding', 'SQL_ASCII', false) WHERE current_setting('server_encoding') = 'SQL_ASCII'";
 
 /// What capture adds to `set_up_mysql`, for its own queries.
 pub(super) const OF_MYSQL_CAPTURE: &str = "SET NAMES utf8mb4, sql_mode = '', sql_big_selects = 1";

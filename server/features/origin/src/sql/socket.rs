@@ -7,7 +7,7 @@ use larder_tls::context::database_config;
 use larder_tls::verifier::ServerCheck;
 use rustls::pki_types::ServerName;
 use std::io;
-use std::path::Path;
+use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -26,17 +26,32 @@ pub(super) struct ServerSocket {
     pub(super) certificate_hash: Option<Vec<u8>>,
 }
 
-/// A Unix socket at `path` takes the place of TCP.
-pub(super) async fn open(path: Option<&Path>, host: &str, port: u16) -> io::Result<Box<dyn Socket>> {
-    match path {
-        #[cfg(unix)]
-        Some(path) => Ok(Box::new(tokio::net::UnixStream::connect(path).await?)),
-        #[cfg(not(unix))]
-        Some(_) => Err(io::ErrorKind::Unsupported.into()),
-        None => {
-            let socket = TcpStream::connect((host, port)).await?;
-            socket.set_nodelay(true)?;
-            Ok(Box::new(socket))
+/// Where a server listens.
+#[derive(Clone)]
+pub(super) enum SocketAddress {
+    Tcp(String, u16),
+    Unix(PathBuf),
+}
+
+impl SocketAddress {
+    /// The name or address that is connected to. `None` for a Unix socket.
+    pub(super) fn host(&self) -> Option<&str> {
+        if let SocketAddress::Tcp(host, _) = self { Some(host) } else { None }
+    }
+
+    /// Also returns the address that leads to the same server again. A name may stand for several.
+    pub(super) async fn open(&self) -> io::Result<(Box<dyn Socket>, SocketAddress)> {
+        match self {
+            #[cfg(unix)]
+            SocketAddress::Unix(path) => Ok((Box::new(tokio::net::UnixStream::connect(path).await?), self.clone())),
+            #[cfg(not(unix))]
+            SocketAddress::Unix(_) => Err(io::ErrorKind::Unsupported.into()),
+            SocketAddress::Tcp(host, port) => {
+                let socket = TcpStream::connect((host.as_str(), *port)).await?;
+                socket.set_nodelay(true)?;
+                let peer = SocketAddress::Tcp(socket.peer_addr()?.ip().to_string(), *port);
+                Ok((Box::new(socket), peer))
+            }
         }
     }
 }

@@ -3,7 +3,7 @@
 //! SQLite blocks, so each call takes its connection to a thread of tokio's blocking pool and brings it back. Rows return
 //! through a short queue. SQLite interrupts a statement at its deadline, or once the caller has dropped the future.
 
-use super::database_url::{decode, options};
+use super::database_url::{decode, split_options};
 use super::failures::{Refusal, SqlError, connect_error, query_error};
 use super::rows::{RowSink, SqlValue, unreadable};
 use super::statement::{QueryOutcome, ResultColumn, Statement};
@@ -61,8 +61,9 @@ impl SqliteAddress {
         flags.set(OpenFlags::SQLITE_OPEN_MEMORY, file == ":memory:");
         let encoded = |bytes: &[u8]| percent_encode(bytes, NON_ALPHANUMERIC).to_string();
         let mut parameters = Vec::new();
-        for (name, value) in options(url) {
-            match (name.as_str(), value.as_str()) {
+        for (name, value) in split_options(url.split(['?', '#']).nth(1).unwrap_or_default()) {
+            let value = decode(value)?;
+            match (name, value.as_str()) {
                 ("mode", "ro" | "rw" | "rwc") => {}
                 ("mode", "memory") => flags |= OpenFlags::SQLITE_OPEN_MEMORY,
                 ("cache", "private" | "shared") | ("immutable", "true" | "1" | "false" | "0") | ("vfs", _) => {

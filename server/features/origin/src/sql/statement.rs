@@ -6,6 +6,8 @@ use crate::pattern::PartType;
 pub(super) struct Statement<'a> {
     pub(super) text: String,
     pub(super) parameters: Vec<Parameter<'a>>,
+    /// A longer row ends the query before it takes any memory.
+    pub(super) row_bytes_max: usize,
 }
 
 /// One use of a key's part in a statement.
@@ -35,6 +37,15 @@ pub(super) enum QueryOutcome {
 }
 
 impl Statement<'_> {
+    /// One without parameters.
+    pub(super) fn of(text: &str) -> Statement<'static> {
+        Statement { text: text.to_owned(), parameters: Vec::new(), row_bytes_max: usize::MAX }
+    }
+
+    pub(super) fn has_only_ascii_values(&self) -> bool {
+        self.parameters.iter().flat_map(|parameter| &parameter.values).all(|value| value.is_ascii())
+    }
+
     /// Whether this is a statement such as `CALL`, whose columns are known only once it has run.
     pub(super) fn is_utility(&self) -> bool {
         let mut rest = self.text.trim_start();

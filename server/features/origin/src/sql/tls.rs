@@ -5,7 +5,7 @@
 
 mod demands;
 
-use super::database_url::{self, options, variable};
+use super::database_url::{DatabaseUrl, is_about_security, variable};
 use super::failures::SqlError;
 use crate::config::OriginFileProblem;
 use demands::unsupported;
@@ -25,10 +25,6 @@ const CLIENT_KEY: &[&str] = &["sslkey", "ssl-key"];
 
 /// With `true` or `1`, these mean `sslmode=require` to `psql`.
 const POSTGRES_SWITCHES: &[&str] = &["ssl", "requiressl"];
-
-/// An unknown option is about security if its name contains one of these.
-const SECURITY_WORDS: &[&str] =
-    &["auth", "binding", "cert", "cipher", "crl", "crypt", "gss", "krb", "require", "secur", "ssl", "tls", "verif"];
 
 /// Options that the node does not follow, and that ask for no protection. In lower case.
 const HARMLESS: &[&str] = &[
@@ -129,13 +125,13 @@ impl DatabaseTls {
 
 /// What an origin says about TLS, and the warnings that follow from it.
 pub(super) struct TlsSettings<'a> {
-    url: &'a str,
+    url: &'a DatabaseUrl,
     ca_file: Option<&'a Path>,
     pub(super) warnings: Vec<String>,
 }
 
 impl<'a> TlsSettings<'a> {
-    pub(super) fn new(url: &'a str, ca_file: Option<&'a Path>) -> TlsSettings<'a> {
+    pub(super) fn new(url: &'a DatabaseUrl, ca_file: Option<&'a Path>) -> TlsSettings<'a> {
         TlsSettings { url, ca_file, warnings: Vec::new() }
     }
 
@@ -145,9 +141,9 @@ impl<'a> TlsSettings<'a> {
             std::fs::read(file).map_err(|error| OriginFileProblem::Unreadable(file.to_owned(), error))?;
         }
         let names = [POSTGRES_CA, MYSQL_CA, CLIENT_CERTIFICATE, CLIENT_KEY].concat();
-        for (name, file) in options(self.url) {
+        for (name, file) in &self.url.options {
             let is_file = names.contains(&name.as_str()) && file != "system" && !file.contains("-----");
-            if is_file && let Err(error) = std::fs::read(&file) {
+            if is_file && let Err(error) = std::fs::read(file) {
                 self.warnings.push(format!("cannot read {file}, which the option {name} of the URL names: {error}"));
             }
         }
@@ -225,12 +221,12 @@ impl<'a> TlsSettings<'a> {
     /// Whether one of [`POSTGRES_SWITCHES`] is on, and no `sslmode` overrides it.
     fn requires_tls(&self) -> Result<bool, OriginFileProblem> {
         let mut is_on = variable("PGSSLMODE").is_none() && variable("PGREQUIRESSL").as_deref() == Some("1");
-        for (name, value) in options(self.url) {
+        for (name, value) in &self.url.options {
             if MODE.contains(&name.as_str()) {
                 is_on = false;
-            } else if POSTGRES_SWITCHES.contains(&name.as_str()) && !is_harmless(&name, &value) {
+            } else if POSTGRES_SWITCHES.contains(&name.as_str()) && !is_harmless(name, value) {
                 if value != "true" && value != "1" {
-                    return Err(unsupported(&name));
+                    return Err(unsupported(name));
                 }
                 is_on = true;
             }
@@ -246,13 +242,16 @@ impl<'a> TlsSettings<'a> {
         let has_ca = ca.is_some();
         let mode = match self.option(MODE).map(|name| name.to_ascii_lowercase()).as_deref() {
             None if self.ca_file.is_some() => TlsMode::VerifyFull,
-            None | Some("required") if has_ca => TlsMode::VerifyCa,
-            None | Some("preferred") => TlsMode::Prefer,
-            Some("disabled") => TlsMode::Disable,
-            Some("required") => TlsMode::Require,
-            Some("verify_ca") => TlsMode::VerifyCa,
-            Some("verify_identity") => TlsMode::VerifyFull,
-            Some(_) => return Err(OriginFileProblem::Url),
+            None | Some("required" | "require") if has_ca => TlsMode::VerifyCa,
+            None | Some("preferred" | "prefer") => TlsMode::Prefer,
+            Some("disabled" | "disable") => TlsMode::Disable,
+            Some("required" | "require") => TlsMode::Require,
+            Some("verify_ca" | "verify-ca") => TlsMode::VerifyCa,
+            Some("verify_identity" | "verify-full") => TlsMode::VerifyFull,
+            Some(_) => {
+                let rule = "ssl-mode must be DISABLED, PREFERRED, REQUIRED, VERIFY_CA or VERIFY_IDENTITY";
+                return Err(OriginFileProblem::Invalid(rule));
+            }
         };
         let is_verified = mode == TlsMode::VerifyFull || mode == TlsMode::VerifyCa && has_ca;
         self.check_link(is_verified, has_ca, host.is_none_or(is_loopback), "ssl-mode=VERIFY_IDENTITY");
@@ -262,19 +261,17 @@ impl<'a> TlsSettings<'a> {
     }
 
     fn option(&self, names: &[&str]) -> Option<String> {
-        database_url::option(self.url, names)
+        self.url.option(names)
     }
 
     /// Refuses unknown options about security. `ca_names` and `other_names` are known for this database.
     fn check_options(&mut self, ca_names: &[&str], other_names: &[&str]) -> Result<(), OriginFileProblem> {
         let known = [MODE, CLIENT_CERTIFICATE, CLIENT_KEY, ca_names, other_names].concat();
-        // `options[NAME]` is a setting of the server.
-        for (name, value) in options(self.url).into_iter().filter(|(name, _)| !name.starts_with("options[")) {
-            let lower_case = name.to_ascii_lowercase();
-            if is_harmless(&name, &value) {
+        for (name, value) in &self.url.options {
+            if is_harmless(name, value) {
                 self.warnings.push(format!("the option {name} of the URL is not supported, and has no effect"));
-            } else if SECURITY_WORDS.iter().any(|word| lower_case.contains(*word)) && !known.contains(&name.as_str()) {
-                return Err(unsupported(&name));
+            } else if is_about_security(name) && !known.contains(&name.as_str()) {
+                return Err(unsupported(name));
             } else if self.ca_file.is_some() && ca_names.contains(&name.as_str()) {
                 self.warnings.push(format!("the option {name} of the URL has no effect, since ca-file replaces it"));
             }
@@ -336,7 +333,8 @@ mod tests {
             ("localhost/d?useSSL=false", None, TlsMode::Prefer, Some("useSSL of the URL is not supported")),
         ] {
             let url = format!("mysql://user@{rest}");
-            let mut settings = TlsSettings::new(&url, ca_file.map(Path::new));
+            let options = DatabaseUrl::parse(&url, &[]).unwrap();
+            let mut settings = TlsSettings::new(&options, ca_file.map(Path::new));
             assert_eq!(settings.for_mysql(rest.split('/').next()).unwrap().mode, mode, "{url}");
             let warnings = settings.warnings.concat();
             assert!(warning.map_or(warnings.is_empty(), |text| warnings.contains(text)), "{url}: {warnings}");

@@ -171,7 +171,7 @@ async fn connect_and_prove(
     channel: &str,
     checkpoint: &str,
 ) -> Result<PostgresConnection, ListenerProblem> {
-    let Address::Postgres(of_loads) = &origin.sql().address else { unreachable!("only PostgreSQL has channels") };
+    let Address::Postgres(of_loads) = &*origin.sql().address else { unreachable!("only PostgreSQL has channels") };
     let direct = origin.listen_address.as_ref().map(|address| &address.0);
     let opened = timeout(origin.timeout(), PostgresConnection::open(direct.unwrap_or(of_loads))).await;
     let opened = opened.unwrap_or_else(|_| Err(SqlError::Connection("the connection has timed out".to_owned())));

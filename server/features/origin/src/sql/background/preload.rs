@@ -8,6 +8,7 @@ use crate::load::{BULK_MAX, spawn_loads};
 use crate::origin::with_jitter;
 use crate::source::Source;
 use crate::sql::driver::Statement;
+use crate::sql::pool::Pool;
 use crate::sql::rows::Row;
 use std::collections::HashSet;
 use std::rc::Rc;
@@ -19,6 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 /// How long a warm query may take, and how many bytes its keys may need.
 const WARM_TIMEOUT: Duration = Duration::from_secs(300);
 const WARM_BYTES_MAX: usize = 256 << 20;
+const ROW_BYTES_MAX: usize = 16 << 20;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// After this many refusals, preloading no longer waits for the listener.
 const LISTENER_REFUSALS_MAX: u32 = 3;
@@ -122,8 +124,8 @@ async fn warm_keys(source: &Source, query: &str) -> Result<Vec<Vec<u8>>, LoadErr
         }
         Ok(())
     };
-    let statement = Statement { text: query.to_owned(), parameters: Vec::new() };
-    let mut connection = source.origin.sql().address.connect(WARM_TIMEOUT).await?;
-    connection.query(&statement, Instant::now() + WARM_TIMEOUT, &mut add).await?;
+    let statement = Statement { row_bytes_max: ROW_BYTES_MAX, ..Statement::of(query) };
+    let pool = Pool::new(source.origin.sql().address.clone(), 1, WARM_TIMEOUT);
+    pool.lend().await?.query(&statement, Instant::now() + WARM_TIMEOUT, &mut add).await?;
     Ok(keys)
 }

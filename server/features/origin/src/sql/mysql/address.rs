@@ -1,68 +1,131 @@
 //! Where MySQL or MariaDB is, and how to log in.
 
 use crate::config::OriginFileProblem;
-use crate::sql::database_url::{ServerUrl, option};
+use crate::sql::database_url::{DatabaseUrl, FollowedOptions, invalid};
+use crate::sql::hosts::{HostList, ports};
+use crate::sql::socket::SocketAddress;
 use crate::sql::tls::{DatabaseTls, TlsSettings};
 use mysql_common::Value;
-use std::path::PathBuf;
 
-/// What each session adds to the server's `sql_mode`.
-const SQL_MODES: &str = "IGNORE_SPACE,NO_ENGINE_SUBSTITUTION,PIPES_AS_CONCAT";
+/// What each session adds to the server's `sql_mode`. It allows `COUNT (*)`, which is otherwise an error.
+const SQL_MODE: &str = "IGNORE_SPACE";
+
+const FOLLOWED: FollowedOptions = &[
+    &["host"],
+    &["port"],
+    &["socket", "unix_socket", "socketPath", "localSocket"],
+    &["user", "username"],
+    &["password"],
+    &["dbname", "database", "db"],
+    &["charset", "encoding"],
+    &["collation", "connectionCollation"],
+    &["timezone", "time-zone"],
+    &["sql_mode"],
+    &["init_command", "initSql"],
+    &["sessionVariables"],
+    &["variables[]"],
+    &["ssl-mode", "sslMode", "ssl_mode"],
+    &["connect_timeout"],
+    &["connect_timeout_ms", "connectTimeout"],
+    &["statement-cache-capacity"],
+];
 
 pub(in crate::sql) struct MySqlAddress {
-    pub(super) host: String,
-    pub(super) port: u16,
-    /// A Unix socket, which takes the place of TCP.
-    pub(super) socket: Option<PathBuf>,
-    pub(super) tls: DatabaseTls,
-    /// The name that the certificate must have.
-    pub(super) server_name: String,
+    pub(super) hosts: HostList<MySqlHost>,
     pub(super) user: String,
     pub(super) password: String,
     pub(in crate::sql) database: Option<String>,
     pub(in crate::sql) charset: String,
     pub(super) time_zone: String,
-    /// The first statement of each session.
-    pub(super) settings: String,
+    /// The first statements of each session: those of the URL, and then the node's own.
+    pub(super) settings: Vec<String>,
     /// How many statements a connection keeps prepared.
     pub(super) prepared_max: usize,
 }
 
+pub(super) struct MySqlHost {
+    pub(super) socket: SocketAddress,
+    pub(super) tls: DatabaseTls,
+    /// The name that the certificate must have.
+    pub(super) server_name: String,
+}
+
+fn literal(text: &str) -> String {
+    Value::from(text).as_sql(false)
+}
+
 impl MySqlAddress {
+    pub(in crate::sql) fn options(url: &str) -> Result<DatabaseUrl, OriginFileProblem> {
+        DatabaseUrl::parse(url, FOLLOWED)
+    }
+
     /// `password` overrides that of the URL.
     pub(in crate::sql) fn parse(
-        url: &str,
+        url: &DatabaseUrl,
         password: Option<&str>,
         tls: &mut TlsSettings<'_>,
     ) -> Result<MySqlAddress, OriginFileProblem> {
-        let parts = ServerUrl::parse(url).ok_or(OriginFileProblem::Url)?;
-        let host = parts.host.as_deref().unwrap_or("localhost").trim_matches(['[', ']']);
-        let socket = option(url, &["socket"]);
-        let tls = tls.for_mysql(socket.is_none().then_some(host))?;
-        let charset = option(url, &["charset"]).unwrap_or_else(|| "utf8mb4".to_owned());
-        let time_zone = option(url, &["timezone", "time-zone"]).unwrap_or_else(|| "+00:00".to_owned());
-        let literal = |text: &str| Value::from(text).as_sql(false);
+        let names = url.text("host").unwrap_or_else(|| "localhost".to_owned());
+        let mut hosts = Vec::new();
+        for (name, port) in names.split(',').zip(ports(url.text("port"), names.split(',').count(), 3306)?) {
+            let path = url.text("socket").or_else(|| name.starts_with('/').then(|| name.to_owned()));
+            let socket = path.map_or_else(|| SocketAddress::Tcp(name.to_owned(), port), |it| SocketAddress::Unix(it.into()));
+            let name = if name.starts_with('/') { "localhost" } else { name };
+            let server_name = url.text("tls-sni-servername").unwrap_or_else(|| name.to_owned());
+            hosts.push(MySqlHost { tls: tls.for_mysql(socket.host())?, socket, server_name });
+        }
+        let charset = url.text("charset").unwrap_or_else(|| "utf8mb4".to_owned());
+        let time_zone = url.text("timezone").unwrap_or_else(|| "+00:00".to_owned());
+        let mut settings = statements_of(url)?;
         // Without the subquery, ProxySQL would misread the first assignment.
-        let settings = format!(
-            "SET sql_mode = (SELECT CONCAT(@@sql_mode, ',{SQL_MODES}')), time_zone = {}, NAMES {}{}",
+        settings.push(format!(
+            "SET sql_mode = (SELECT CONCAT(@@sql_mode, ',{SQL_MODE}')), time_zone = {}, NAMES {}{}",
             literal(&time_zone),
             literal(&charset),
-            option(url, &["collation"]).map(|name| format!(" COLLATE {}", literal(&name))).unwrap_or_default()
-        );
-        let capacity = option(url, &["statement-cache-capacity"]).map_or(Ok(100), |it| it.parse::<usize>());
+            url.text("collation").map(|name| format!(" COLLATE {}", literal(&name))).unwrap_or_default()
+        ));
+        let capacity = url.text("statement-cache-capacity").map_or(Ok(100), |it| it.parse::<usize>());
         Ok(MySqlAddress {
-            host: host.to_owned(),
-            port: parts.port.unwrap_or(3306),
-            socket: socket.map(PathBuf::from),
-            tls,
-            server_name: option(url, &["tls-sni-servername"]).unwrap_or_else(|| host.to_owned()),
-            user: parts.user.unwrap_or_else(|| "root".to_owned()),
-            password: password.map(str::to_owned).or(parts.password).unwrap_or_default(),
-            database: parts.database,
+            hosts: HostList::new(hosts, url)?,
+            user: url.text("user").unwrap_or_else(|| "root".to_owned()),
+            password: password.map(str::to_owned).or_else(|| url.text("password")).unwrap_or_default(),
+            database: url.text("dbname"),
             charset,
             time_zone,
             settings,
-            prepared_max: capacity.map_err(|_| OriginFileProblem::Url)?,
+            prepared_max: capacity.map_err(|_| invalid("statement-cache-capacity", "must be a number"))?,
         })
     }
+
+    pub(in crate::sql) fn may_reach_several_servers(&self) -> bool {
+        self.hosts.has_several()
+    }
+
+    /// Whether the URL leaves the meaning of `||` to the server.
+    pub(in crate::sql) fn takes_pipes_for_or(&self) -> bool {
+        !self.settings.iter().any(|statement| statement.to_ascii_uppercase().contains("PIPES_AS_CONCAT"))
+    }
+}
+
+/// The statements with which the URL's own client begins a session.
+fn statements_of(url: &DatabaseUrl) -> Result<Vec<String>, OriginFileProblem> {
+    let mode = url.option(&["sql_mode"]);
+    let mut statements = Vec::new();
+    for (name, value) in url.group("variables").chain(mode.as_deref().map(|mode| ("sql_mode", mode.trim_matches('\'')))) {
+        let value = if value.parse::<i64>().is_ok() { value.to_owned() } else { literal(value) };
+        statements.push(format!("SET `{}` = {value}", name.replace('`', "``")));
+    }
+    statements.extend(url.text("sessionVariables").map(|assignments| format!("SET {assignments}")));
+    statements.extend(url.text("init_command"));
+    // The node has to know these, to write times and to find tables.
+    for statement in &statements {
+        let words = larder_capture::words(statement);
+        if words.contains("time_zone") {
+            return Err(invalid("time_zone", "cannot be followed in that form; write timezone=+02:00"));
+        }
+        if words.contains("use") {
+            return Err(invalid("init_command", "must not choose the database; name it in the path"));
+        }
+    }
+    Ok(statements)
 }

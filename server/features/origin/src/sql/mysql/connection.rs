@@ -6,10 +6,11 @@
 //!
 //! `mysql_async` cannot take its place: it accepts no TLS configuration, and lacks `sha256_password` and TLS on Unix sockets.
 
-use super::address::MySqlAddress;
+use super::address::{MySqlAddress, MySqlHost};
 use super::login::log_in;
 use super::wire::{PACKET_BYTES_MAX, PacketWire, parse, serialized};
 use crate::sql::failures::{Refusal, SqlError};
+use crate::sql::socket::SocketAddress;
 use futures_util::FutureExt;
 use mysql_common::constants::{CapabilityFlags, Command, StatusFlags};
 use mysql_common::io::ReadMysqlExt;
@@ -24,6 +25,9 @@ use std::sync::Arc;
 
 pub(in crate::sql) struct MySqlConnection {
     wire: PacketWire,
+    /// The way to the same server, and its id for this connection.
+    route: (Arc<MySqlHost>, SocketAddress),
+    pub(super) id: u32,
     /// The code of the command whose answer has not ended.
     command: Option<u8>,
     /// Those of the result whose rows are arriving.
@@ -35,14 +39,57 @@ pub(in crate::sql) struct MySqlConnection {
 
 impl MySqlConnection {
     pub(in crate::sql) async fn open(address: &MySqlAddress) -> Result<MySqlConnection, SqlError> {
+        let attempt = async |host: &Arc<MySqlHost>| MySqlConnection::open_host(address, host, &host.socket).await;
         // The state of a handshake is too large for the future of every load.
-        let mut wire = Box::pin(log_in(address)).await?;
-        wire.codec.max_allowed_packet = PACKET_BYTES_MAX as usize;
-        let prepared_max = address.prepared_max;
-        let mut connection =
-            MySqlConnection { wire, command: None, columns: None, prepared: VecDeque::new(), prepared_max };
-        connection.rows(&address.settings).await?;
+        let mut connection = Box::pin(address.hosts.connect(attempt)).await?;
+        for statement in &address.settings {
+            connection.rows(statement).await?;
+        }
         Ok(connection)
+    }
+
+    /// Opens another connection in the same way, without any settings.
+    pub(super) async fn open_another(&mut self, address: &MySqlAddress) -> Result<MySqlConnection, SqlError> {
+        let (host, peer) = &self.route;
+        MySqlConnection::open_host(address, host, peer).await
+    }
+
+    async fn open_host(
+        address: &MySqlAddress,
+        host: &Arc<MySqlHost>,
+        target: &SocketAddress,
+    ) -> Result<MySqlConnection, SqlError> {
+        let (socket, peer) = target.open().await?;
+        let (wire, id) = log_in(socket, address, host).await?;
+        Ok(MySqlConnection {
+            wire,
+            route: (host.clone(), peer),
+            id,
+            command: None,
+            columns: None,
+            prepared: VecDeque::new(),
+            prepared_max: address.prepared_max,
+        })
+    }
+
+    /// Whether the last answer has ended.
+    pub(super) fn is_idle(&self) -> bool {
+        self.command.is_none()
+    }
+
+    /// Reads until the server has ended the statement, or the connection fails.
+    pub(super) async fn drain(&mut self) {
+        // The answer to a preparation is not a result.
+        if self.command == Some(Command::COM_STMT_PREPARE as u8) {
+            let _ = self.wire.receive().await;
+            return;
+        }
+        while let Ok(Some(_)) = self.next_row().await {}
+    }
+
+    /// Makes longer rows of the running statement an error, before they are received.
+    pub(super) fn limit_rows(&mut self, bytes_max: usize) {
+        self.wire.codec.max_allowed_packet = bytes_max.min(PACKET_BYTES_MAX as usize);
     }
 
     /// The rows of statements without parameters. All values are text.
@@ -99,6 +146,7 @@ impl MySqlConnection {
         }
         self.command = command.first().copied();
         self.columns = None;
+        self.limit_rows(usize::MAX);
         self.wire.codec.reset_seq_id();
         Ok(self.wire.send(command).await?)
     }

@@ -4,10 +4,10 @@
 //! may then switch to the user's own method, with a new nonce. Two methods can need the password itself, which goes over
 //! TLS or a Unix socket, or encrypted with the server's RSA key.
 
-use super::address::MySqlAddress;
+use super::address::{MySqlAddress, MySqlHost};
 use super::wire::{PACKET_BYTES_MAX, PacketWire, parse, serialized, without_panic};
 use crate::sql::failures::SqlError;
-use crate::sql::socket::{self, NO_TLS, tls_error};
+use crate::sql::socket::{self, NO_TLS, Socket, tls_error};
 use crate::sql::tls::TlsMode;
 use mysql_common::constants::{CapabilityFlags, UTF8MB4_GENERAL_CI};
 use mysql_common::packets::{AuthPlugin, HandshakePacket, HandshakeResponse, SslRequest};
@@ -33,14 +33,19 @@ struct Challenge<'a> {
     nonce: Vec<u8>,
     address: &'a MySqlAddress,
     has_tls: bool,
+    is_unix_socket: bool,
 }
 
-pub(super) async fn log_in(address: &MySqlAddress) -> Result<PacketWire, SqlError> {
-    let socket = socket::open(address.socket.as_deref(), &address.host, address.port).await?;
+/// Also returns the server's id for the connection.
+pub(super) async fn log_in(
+    socket: Box<dyn Socket>,
+    address: &MySqlAddress,
+    host: &MySqlHost,
+) -> Result<(PacketWire, u32), SqlError> {
     let mut wire = PacketWire::new(socket, PacketCodec::default());
     let packet = wire.receive().await?;
     let greeting: HandshakePacket<'_> = parse(&packet, ())?;
-    let has_tls = match (address.tls.mode, greeting.capabilities().contains(CapabilityFlags::CLIENT_SSL)) {
+    let has_tls = match (host.tls.mode, greeting.capabilities().contains(CapabilityFlags::CLIENT_SSL)) {
         (TlsMode::Disable, _) | (TlsMode::Prefer, false) => false,
         (_, true) => true,
         (_, false) => return Err(tls_error(NO_TLS)),
@@ -50,7 +55,7 @@ pub(super) async fn log_in(address: &MySqlAddress) -> Result<PacketWire, SqlErro
     flags.set(CapabilityFlags::CLIENT_CONNECT_WITH_DB, address.database.is_some());
     if has_tls {
         wire.send(&serialized(&SslRequest::new(flags, PACKET_BYTES_MAX, UTF8MB4_GENERAL_CI as u8))).await?;
-        let server = socket::encrypt(wire.socket, &address.server_name, address.tls.mode, &address.tls).await?;
+        let server = socket::encrypt(wire.socket, &host.server_name, host.tls.mode, &host.tls).await?;
         // This discards any plaintext that has followed the greeting.
         wire = PacketWire::new(server.stream, wire.codec);
     }
@@ -58,7 +63,8 @@ pub(super) async fn log_in(address: &MySqlAddress) -> Result<PacketWire, SqlErro
         Some(AuthPlugin::CachingSha2Password) => AuthPlugin::CachingSha2Password,
         _ => AuthPlugin::MysqlNativePassword,
     };
-    let mut challenge = Challenge { method: method.clone(), nonce: greeting.nonce(), address, has_tls };
+    let is_unix_socket = host.socket.host().is_none();
+    let mut challenge = Challenge { method: method.clone(), nonce: greeting.nonce(), address, has_tls, is_unix_socket };
     let proof = Some(challenge.proof());
     let user = Some(address.user.as_bytes());
     let database = address.database.as_deref().map(str::as_bytes);
@@ -66,7 +72,7 @@ pub(super) async fn log_in(address: &MySqlAddress) -> Result<PacketWire, SqlErro
     wire.send(&serialized(&login)).await?;
     loop {
         match &wire.receive().await?[..] {
-            [0, ..] => return Ok(wire),
+            [0, ..] => return Ok((wire, greeting.connection_id())),
             // The server has found the proof in its cache.
             [1, 3] => {}
             [0xfe, request @ ..] => wire.send(&challenge.switch(request)?).await?,
@@ -108,7 +114,7 @@ impl Challenge<'_> {
     fn answer(&mut self, request: &[u8]) -> Result<Vec<u8>, SqlError> {
         match (self.method.as_bytes(), request) {
             // The server needs the password. On an open link, the client asks for its key first.
-            (CACHING_SHA2, [4]) if self.has_tls || self.address.socket.is_some() => Ok(self.password()),
+            (CACHING_SHA2, [4]) if self.has_tls || self.is_unix_socket => Ok(self.password()),
             (CACHING_SHA2, [4]) => Ok(vec![2]),
             (CACHING_SHA2 | SHA256, key) => {
                 let masked = Vec::from_iter(self.password().iter().zip(self.nonce.iter().cycle()).map(|(a, b)| a ^ b));

@@ -5,6 +5,7 @@ use crate::sql::socket::Socket;
 use bytes::BytesMut;
 use mysql_common::io::ParseBuf;
 use mysql_common::proto::codec::PacketCodec;
+use mysql_common::proto::codec::error::PacketCodecError;
 use mysql_common::proto::{MyDeserialize, MySerialize};
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -36,7 +37,12 @@ impl PacketWire {
 
     /// An error packet is returned as an error. Dropping the future loses nothing.
     pub(super) async fn receive(&mut self) -> Result<Vec<u8>, SqlError> {
-        while !self.codec.decode(&mut self.input, &mut self.packet).map_err(io::Error::other)? {
+        let bytes_max = self.codec.max_allowed_packet;
+        let failure = |error: PacketCodecError| match error {
+            PacketCodecError::PacketTooLarge => SqlError::LongRow(bytes_max),
+            other => SqlError::of_link(&other),
+        };
+        while !self.codec.decode(&mut self.input, &mut self.packet).map_err(failure)? {
             self.input.reserve(READ_BYTES);
             if self.socket.read_buf(&mut self.input).await? == 0 {
                 return Err(SqlError::Connection("the server has closed the connection".to_owned()));

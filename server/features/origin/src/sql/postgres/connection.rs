@@ -8,11 +8,11 @@
 //! `tokio-postgres` cannot take its place: it hides the column types of text results, has no replication mode, and cannot
 //! refuse a login method, as `require_auth` demands.
 
-use super::address::PostgresAddress;
+use super::address::{PostgresAddress, PostgresHost, ServerKind};
 use super::login::log_in;
-use super::wire::Wire;
+use super::wire::{HEADER_BYTES, Wire};
 use crate::sql::failures::SqlError;
-use crate::sql::socket::{self, NO_TLS, ServerSocket, tls_error};
+use crate::sql::socket::{self, NO_TLS, ServerSocket, Socket, SocketAddress, tls_error};
 use crate::sql::tls::TlsMode;
 use postgres_iterator::FallibleIterator;
 use postgres_protocol::message::backend::{DataRowBody, Message};
@@ -25,9 +25,17 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 const PROTOCOL: [u8; 4] = [0, 3, 0, 0];
 /// The message that asks for TLS.
 const TLS_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
+/// The start of the message that cancels a query.
+const CANCEL_REQUEST: [u8; 4] = [4, 210, 22, 46];
 
 pub(in crate::sql) struct PostgresConnection {
     wire: Wire,
+    /// The way to the same server, for [`PostgresConnection::cancel`].
+    route: (Arc<PostgresHost>, SocketAddress, TlsMode),
+    /// What names this session in a cancel request.
+    cancel_key: Vec<u8>,
+    /// Whether the last answer has left a transaction open.
+    is_in_transaction: bool,
     /// Whether the last answer has been read to its end.
     is_ready: bool,
     /// Those of the current statement.
@@ -50,6 +58,10 @@ pub(in crate::sql) struct PgRow {
 }
 
 impl PgRow {
+    pub(super) fn bytes(&self) -> usize {
+        self.body.buffer().len()
+    }
+
     /// `None` for NULL.
     pub(in crate::sql) fn value(&self, at: usize) -> Option<&[u8]> {
         self.body.buffer().get(self.values.get(at)?.clone()?)
@@ -75,18 +87,32 @@ impl PostgresConnection {
         PostgresConnection::open_with(address, &parameters).await
     }
 
-    /// Connects in the address's TLS mode, or else in its fallback if TLS or its absence may be the reason for the failure.
+    /// Connects to the first host that is of the wanted kind.
     pub(in crate::sql) async fn open_with(
         address: &PostgresAddress,
         parameters: &[(&str, &str)],
     ) -> Result<PostgresConnection, SqlError> {
         let startup = startup_message(address, parameters);
-        // The state of a handshake is too large for the future of every load.
-        let attempt = |mode: TlsMode| Box::pin(PostgresConnection::attempt(address, mode, &startup));
-        let fallback = match (attempt(address.tls.mode).await, address.tls.fallback) {
+        let open_as = async |kind: ServerKind| {
+            let attempt = async |host: &Arc<PostgresHost>| {
+                PostgresConnection::open_host(&address.user, host, &startup).await?.require(kind).await
+            };
+            // The state of a handshake is too large for the future of every load.
+            Box::pin(address.hosts.connect(attempt)).await
+        };
+        match (open_as(address.wanted[0]).await, address.wanted.get(1)) {
+            (Err(error), Some(second)) if !error.is_refused_login() => open_as(*second).await,
+            (result, _) => result,
+        }
+    }
+
+    /// Connects in the host's TLS mode, or else in its fallback if TLS or its absence may be the reason for the failure.
+    async fn open_host(user: &str, host: &Arc<PostgresHost>, startup: &[u8]) -> Result<PostgresConnection, SqlError> {
+        let attempt = |mode: TlsMode| PostgresConnection::attempt(user, host, mode, startup);
+        let fallback = match (attempt(host.tls.mode).await, host.tls.fallback) {
             (Err(SqlError::Tls(error)), Some(TlsMode::Disable)) => {
                 let text = "TLS to the database has failed, so the link is plaintext; sslmode=require prevents that";
-                address.plaintext_warning.call_once(|| tracing::warn!(host = address.host, error, "{text}"));
+                host.plaintext_warning.call_once(|| tracing::warn!(host = host.name, error, "{text}"));
                 TlsMode::Disable
             }
             // That is the code for a refusal by `pg_hba.conf`. A wrong password has another one.
@@ -96,15 +122,70 @@ impl PostgresConnection {
         attempt(fallback).await
     }
 
-    async fn attempt(address: &PostgresAddress, mode: TlsMode, startup: &[u8]) -> Result<PostgresConnection, SqlError> {
-        let server = open_socket(address, mode).await?;
+    async fn attempt(
+        user: &str,
+        host: &Arc<PostgresHost>,
+        mode: TlsMode,
+        startup: &[u8],
+    ) -> Result<PostgresConnection, SqlError> {
+        let (socket, peer) = host.socket.open().await?;
+        let server = negotiate_tls(socket, host, mode).await?;
         let mut wire = Wire::new(server.stream);
         wire.send(b"", startup).await?;
-        log_in(&mut wire, address, server.certificate_hash).await?;
+        log_in(&mut wire, user, host, server.certificate_hash).await?;
         wire.allow_long_messages();
-        let mut connection = PostgresConnection { wire, is_ready: false, columns: Arc::default(), notifications: None };
+        let mut connection = PostgresConnection {
+            wire,
+            route: (host.clone(), peer, mode),
+            cancel_key: Vec::new(),
+            is_in_transaction: false,
+            is_ready: false,
+            columns: Arc::default(),
+            notifications: None,
+        };
         connection.skip_answer().await?;
         Ok(connection)
+    }
+
+    /// Fails unless the server is of this kind.
+    async fn require(mut self, kind: ServerKind) -> Result<PostgresConnection, SqlError> {
+        let (condition, otherwise) = match kind {
+            ServerKind::Any => return Ok(self),
+            ServerKind::Primary => ("NOT pg_catalog.pg_is_in_recovery()", "a standby"),
+            ServerKind::Standby => ("pg_catalog.pg_is_in_recovery()", "a primary"),
+            ServerKind::ReadWrite => ("pg_catalog.current_setting('transaction_read_only') = 'off'", "read-only"),
+            ServerKind::ReadOnly => ("pg_catalog.current_setting('transaction_read_only') = 'on'", "not read-only"),
+        };
+        if self.rows(&format!("SELECT WHERE {condition}")).await?.is_empty() {
+            self.close().await;
+            return Err(SqlError::Connection(format!("the server is {otherwise}, which target_session_attrs rules out")));
+        }
+        Ok(self)
+    }
+
+    /// Asks the server to end the running statement, on a connection of its own.
+    pub(in crate::sql) async fn cancel(&mut self) -> Result<(), SqlError> {
+        let (host, peer, mode) = &self.route;
+        let mut wire = Wire::new(negotiate_tls(peer.open().await?.0, host, *mode).await?.stream);
+        wire.send(b"", &[&CANCEL_REQUEST[..], &self.cancel_key].concat()).await?;
+        // The server answers by closing the connection. A pooler drops the request if the client closes it first.
+        let _ = wire.fill().await;
+        Ok(())
+    }
+
+    /// Reads until the server has ended the request, or the connection fails.
+    pub(in crate::sql) async fn drain(&mut self) {
+        while let Err(SqlError::Refused(_)) = self.skip_answer().await {}
+    }
+
+    /// Whether no request is running, and none has left a transaction open.
+    pub(in crate::sql) fn is_idle(&self) -> bool {
+        self.is_ready && !self.is_in_transaction
+    }
+
+    /// Makes longer rows an error, before they are received.
+    pub(super) fn limit_rows(&mut self, bytes_max: usize) {
+        self.wire.row_bytes_max = bytes_max;
     }
 
     /// Says goodbye, so that the server logs no lost connection.
@@ -188,6 +269,11 @@ impl PostgresConnection {
         // The parser does not know `W`.
         if matches!(tag, b'Z' | b'W') {
             self.is_ready = true;
+            self.is_in_transaction = frame.get(HEADER_BYTES) != Some(&b'I');
+            return Ok(None);
+        }
+        if tag == b'K' {
+            self.cancel_key = frame[HEADER_BYTES..].to_vec();
             return Ok(None);
         }
         match (Message::parse(&mut frame)?, &mut self.notifications) {
@@ -212,12 +298,11 @@ impl PostgresConnection {
     }
 }
 
-async fn open_socket(address: &PostgresAddress, mode: TlsMode) -> Result<ServerSocket, SqlError> {
-    let mut stream = socket::open(address.socket.as_deref(), &address.tcp_host, address.port).await?;
+async fn negotiate_tls(mut stream: Box<dyn Socket>, host: &PostgresHost, mode: TlsMode) -> Result<ServerSocket, SqlError> {
     if mode != TlsMode::Disable {
         stream.write_all(&TLS_REQUEST).await?;
         match stream.read_u8().await? {
-            b'S' => return socket::encrypt(stream, &address.host, mode, &address.tls).await,
+            b'S' => return socket::encrypt(stream, &host.name, mode, &host.tls).await,
             b'N' if mode == TlsMode::Prefer => {}
             b'N' => return Err(tls_error(NO_TLS)),
             _ => return Err(SqlError::Unreadable("an unknown answer to the request for TLS".to_owned())),

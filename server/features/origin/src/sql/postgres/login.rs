@@ -1,11 +1,12 @@
 //! Logs in to PostgreSQL, by the methods that the URL allows.
 
-use super::address::PostgresAddress;
+use super::address::PostgresHost;
+use super::scram::Scram;
 use super::wire::{HEADER_BYTES, Wire};
 use crate::sql::failures::SqlError;
 use crate::sql::tls::{BindingMode, Demands};
 use postgres_protocol::authentication::md5_hash;
-use postgres_protocol::authentication::sasl::{ChannelBinding, SCRAM_SHA_256, SCRAM_SHA_256_PLUS, ScramSha256};
+use postgres_protocol::authentication::sasl::{SCRAM_SHA_256, SCRAM_SHA_256_PLUS};
 
 /// The codes of the server's requests.
 const ACCEPTED: u32 = 0;
@@ -22,12 +23,13 @@ fn failure(cause: impl ToString) -> SqlError {
 /// Answers the requests that follow the startup message, until the server accepts or refuses the login.
 pub(super) async fn log_in(
     wire: &mut Wire,
-    address: &PostgresAddress,
+    user: &str,
+    host: &PostgresHost,
     certificate_hash: Option<Vec<u8>>,
 ) -> Result<(), SqlError> {
-    let demands = &address.tls.demands;
+    let demands = &host.tls.demands;
     let mut is_first = true;
-    let mut scram: Option<ScramSha256> = None;
+    let mut scram: Option<Scram> = None;
     loop {
         let (tag, frame) = wire.receive().await?;
         let (code, data) = match (tag, frame[HEADER_BYTES..].split_first_chunk::<4>()) {
@@ -41,28 +43,22 @@ pub(super) async fn log_in(
         if is_first {
             check_method(code, hash.is_some(), demands)?;
         }
-        let password = address.password.as_bytes();
+        let password = host.password.as_bytes();
         let answer = match (code, scram.as_mut()) {
             (ACCEPTED, None) => return Ok(()),
             (CLEARTEXT, None) if is_first => [password, &[0]].concat(),
             (MD5, None) if is_first => {
                 let salt = <[u8; 4]>::try_from(data).map_err(failure)?;
-                format!("{}\0", md5_hash(address.user.as_bytes(), password, salt)).into_bytes()
+                format!("{}\0", md5_hash(user.as_bytes(), password, salt)).into_bytes()
             }
             (SASL, None) if is_first => {
-                let (name, binding) = match hash {
-                    Some(hash) => (SCRAM_SHA_256_PLUS, ChannelBinding::tls_server_end_point(hash)),
-                    None => (SCRAM_SHA_256, ChannelBinding::unsupported()),
-                };
-                let first = scram.insert(ScramSha256::new(password, binding)).message();
-                [name.as_bytes(), &[0], &(first.len() as u32).to_be_bytes(), first].concat()
+                let name = if hash.is_some() { SCRAM_SHA_256_PLUS } else { SCRAM_SHA_256 };
+                let first = scram.insert(Scram::new(hash)?).first_message();
+                [name.as_bytes(), &[0], &(first.len() as u32).to_be_bytes(), first.as_bytes()].concat()
             }
-            (SASL_CONTINUE, Some(exchange)) => {
-                exchange.update(data).map_err(failure)?;
-                exchange.message().to_vec()
-            }
+            (SASL_CONTINUE, Some(exchange)) => exchange.prove(&host.password, data).await?.into_bytes(),
             (SASL_FINAL, Some(exchange)) => {
-                exchange.finish(data).map_err(failure)?;
+                exchange.verify(data)?;
                 scram = None;
                 continue;
             }

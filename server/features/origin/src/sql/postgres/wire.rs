@@ -20,11 +20,12 @@ pub(in crate::sql) struct Wire {
     taken: usize,
     output: VecDeque<u8>,
     message_bytes_max: usize,
+    pub(super) row_bytes_max: usize,
 }
 
 impl Wire {
     pub(super) fn new(socket: Box<dyn Socket>) -> Wire {
-        Wire { socket, input: Vec::new(), taken: 0, output: VecDeque::new(), message_bytes_max: READ_BYTES }
+        Wire { socket, input: Vec::new(), taken: 0, output: VecDeque::new(), message_bytes_max: READ_BYTES, row_bytes_max: usize::MAX }
     }
 
     /// Lifts the limit that applies until the end of the login.
@@ -50,9 +51,11 @@ impl Wire {
 
     /// The size of the next message, once its header has arrived.
     fn next_size(&self) -> Result<Option<usize>, SqlError> {
-        let Some(&[_, a, b, c, d]) = self.input.get(self.taken..self.taken + HEADER_BYTES) else { return Ok(None) };
+        let Some(&[tag, a, b, c, d]) = self.input.get(self.taken..self.taken + HEADER_BYTES) else { return Ok(None) };
         let size = (u32::from_be_bytes([a, b, c, d]) as usize).saturating_add(1);
-        if (HEADER_BYTES..=self.message_bytes_max).contains(&size) {
+        if tag == b'D' && size > self.row_bytes_max {
+            Err(SqlError::LongRow(self.row_bytes_max))
+        } else if (HEADER_BYTES..=self.message_bytes_max).contains(&size) {
             Ok(Some(size))
         } else {
             Err(SqlError::Unreadable(format!("a message of {size} bytes")))

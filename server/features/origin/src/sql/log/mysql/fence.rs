@@ -19,7 +19,7 @@ use super::gtid_set::GtidSet;
 use super::prerequisites::replica_without_gtids;
 use super::server::{Server, gtids, number, parse_position};
 use super::state::SharedState;
-use crate::sql::IDLE_MAX;
+use crate::sql::pool::IDLE_MAX;
 use crate::sql::log::{Commit, LogError, LogFence, LogPosition, missing};
 use std::collections::BTreeSet;
 use std::fmt::Display;

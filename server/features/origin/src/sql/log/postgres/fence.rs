@@ -6,7 +6,7 @@
 
 use super::server::{INSTANCE, LoadServer};
 use super::session::{Session, unexpected};
-use crate::sql::IDLE_MAX;
+use crate::sql::pool::IDLE_MAX;
 use crate::sql::log::{Commit, LogError, LogFence, LogPosition};
 use parking_lot::Mutex;
 use std::sync::Arc;

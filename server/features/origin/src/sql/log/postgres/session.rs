@@ -34,7 +34,7 @@ impl Session {
     }
 
     fn settings(&self, mode: &str) -> String {
-        format!("{} {OF_POSTGRES_CAPTURE}", session_settings::of_postgres(mode, self.timeout))
+        format!("{} {OF_POSTGRES_CAPTURE}", session_settings::of_postgres(mode, self.timeout, &self.address.settings))
     }
 
     /// Begins a transaction of several messages. `mode` is what follows `ISOLATION LEVEL`.
