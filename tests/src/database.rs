@@ -138,7 +138,7 @@ impl Database {
         database
     }
 
-    fn log(&self) -> PathBuf {
+    pub fn log(&self) -> PathBuf {
         log_file(&self.folder.0)
     }
 
@@ -230,6 +230,13 @@ impl Database {
     #[track_caller]
     pub fn connect(&self) -> DatabaseSession {
         self.login().try_connect().expect("the database accepts a connection")
+    }
+
+    /// Connects to another database of the server. Also returns its URL, without the password.
+    pub fn connect_to(&self, database: &str) -> (String, DatabaseSession) {
+        let with_database = |url: &str| format!("{}/{database}", url.rsplit_once('/').expect("a URL has a path").0);
+        let login = DatabaseLogin { product: self.product, url: with_database(&self.login().url) };
+        (with_database(&self.url()), login.try_connect().expect("the database exists"))
     }
 
     /// What another thread needs to connect.

@@ -62,10 +62,10 @@ impl DatabaseLogin {
                     }
                     other => other?,
                 };
-                runtime.block_on(connection.query_drop(
-                    "SET NAMES utf8mb4, time_zone = '+00:00', sql_mode = CONCAT(@@sql_mode, ',PIPES_AS_CONCAT'), \
-                     autocommit = 1, wait_timeout = 3600",
-                ))?;
+                runtime.block_on(
+                    connection
+                        .query_drop("SET NAMES utf8mb4, time_zone = '+00:00', autocommit = 1, wait_timeout = 3600"),
+                )?;
                 Driver::MySql(connection)
             }
         };

@@ -12,6 +12,7 @@ mod effects;
 mod file;
 mod harm;
 mod joins;
+mod lists;
 mod mappings;
 mod mysql;
 mod outages;
@@ -20,6 +21,7 @@ mod random;
 mod routine;
 mod rows;
 mod sqlite;
+mod syncs;
 mod unseen;
 
 use crate::origin::sql::origins;

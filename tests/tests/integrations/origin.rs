@@ -7,6 +7,7 @@
 mod changes;
 mod cluster;
 mod dashboard;
+mod database_limits;
 mod http;
 mod http_semantics;
 mod json;
@@ -18,6 +19,7 @@ pub mod sql;
 mod sql_tls;
 mod sql_values;
 mod tools;
+mod urls;
 mod waits;
 pub mod web_server;
 

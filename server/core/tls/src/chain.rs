@@ -40,7 +40,8 @@ impl Host<'_> {
             _ => name.eq_ignore_ascii_case(host),
         };
         let names = peer.alternative_names().unwrap_or_default();
-        let mut texts = names.iter().filter(|name| name.tag == DNS_NAME).filter_map(|name| str::from_utf8(name.content).ok());
+        let mut texts =
+            names.iter().filter(|name| name.tag == DNS_NAME).filter_map(|name| str::from_utf8(name.content).ok());
         self.is_postgres && texts.any(|name| is_match(name.trim_end_matches('.')))
     }
 

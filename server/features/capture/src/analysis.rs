@@ -20,14 +20,18 @@
 mod built_ins;
 mod conditions;
 mod expressions;
+mod filters;
 mod joins;
 mod outline;
+mod pages;
 mod queries;
 mod scope;
 mod tables;
 
-use crate::catalog::{Catalog, Dialect, Equality, TableName};
+use crate::catalog::{Catalog, Dialect, Equality, Relation, TableName};
 use crate::dependent::PartKind;
+use crate::filter::Filter;
+use crate::page::Page;
 use outline::OutlineNotes;
 pub use outline::outline_query;
 use scope::Scope;
@@ -44,20 +48,55 @@ pub(crate) struct TableRead {
     /// `None` if every update counts.
     pub(crate) columns: Option<BTreeSet<String>>,
     pub(crate) bindings: BTreeSet<Binding>,
-    /// What narrows it without a binding.
+    /// What narrows it better than its bindings, if it has any.
     pub(crate) join: Option<Box<Join>>,
+    /// The further conditions on its own columns.
+    pub(crate) filters: Vec<Filter>,
+    /// If the query is a list that is sorted by its columns.
+    pub(crate) page: Option<Box<Page>>,
     /// Whether a query of the table itself may see fewer rows than this occurrence.
     pub(crate) is_private: bool,
 }
 
 impl TableRead {
     pub(crate) fn of(table: &TableName, columns: Option<BTreeSet<String>>) -> TableRead {
-        TableRead { table: table.clone(), columns, bindings: BTreeSet::new(), join: None, is_private: false }
+        TableRead {
+            table: table.clone(),
+            columns,
+            bindings: BTreeSet::new(),
+            join: None,
+            filters: Vec::new(),
+            page: None,
+            is_private: false,
+        }
+    }
+
+    /// The columns by which a changed row finds its keys.
+    pub(crate) fn narrowing_columns(&self) -> impl Iterator<Item = &String> {
+        let columns = match &self.join {
+            Some(join) => vec![&join.column],
+            None => self.bindings.iter().map(|binding| &binding.column).collect(),
+        };
+        columns.into_iter()
     }
 
     /// The columns that say whether a row matters.
-    pub(crate) fn narrowing_columns(&self) -> impl Iterator<Item = &String> {
-        self.bindings.iter().map(|binding| &binding.column).chain(self.join.iter().map(|join| &join.column))
+    pub(crate) fn deciding_columns(&self) -> impl Iterator<Item = &String> {
+        let bound = self.bindings.iter().map(|binding| &binding.column);
+        let sorted = self.page.iter().flat_map(|page| &page.order).map(|column| &column.name);
+        bound
+            .chain(self.join.iter().map(|join| &join.column))
+            .chain(self.filters.iter().flat_map(Filter::columns))
+            .chain(sorted)
+    }
+
+    fn binds(&self, column: &str) -> bool {
+        self.bindings.iter().any(|binding| binding.column == column)
+    }
+
+    /// Whether the parts of a key select at most one row.
+    fn binds_key(&self, relation: &Relation) -> bool {
+        relation.key().next().is_some() && relation.key().all(|column| self.binds(&column.name))
     }
 }
 
@@ -77,6 +116,14 @@ pub(crate) struct CaseCalls {
 }
 
 impl Binding {
+    fn is_same_as(&self, filter: &Filter) -> bool {
+        let Filter::Column { name, sql, .. } = filter else { return false };
+        let part = format!("\0{}\0", self.part + 1);
+        *name == self.column
+            && self.calls == CaseCalls::default()
+            && [format!(" = {part}"), format!(" IN ({part})")].contains(sql)
+    }
+
     /// How the part is compared with a column that has this equality.
     pub(crate) fn equality(&self, of_column: Equality) -> Equality {
         if self.calls == CaseCalls::default() { of_column } else { of_column.max(Equality::Folded) }
@@ -110,6 +157,17 @@ pub(crate) struct Analysis {
     pub(crate) calls: BTreeSet<String>,
     /// Whether it has more than one `SELECT`, or `HAVING`. The removal of a row may then add one to the result.
     pub(crate) is_complex: bool,
+    pub(crate) has_aggregate: bool,
+}
+
+/// What a text of SQL is to its rule.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum QueryRole {
+    /// The only query.
+    Alone,
+    /// The query for one key, in a rule with `bulk`.
+    Single,
+    Bulk,
 }
 
 /// A column of a table or of a subquery.
@@ -131,6 +189,10 @@ struct Analyzer<'a> {
     parts: &'a [PartKind],
     /// Whether a placeholder stands for the parts of several keys.
     is_bulk: bool,
+    /// Whether it may do so in the query for the read sets.
+    has_bulk: bool,
+    /// Whether a text so far has one. What it means depends on the session, so no string of that text can be repeated.
+    has_backslash: bool,
     found: Analysis,
     /// `None` unless the analysis is for [`outline_query`].
     outline: Option<OutlineNotes>,
@@ -176,21 +238,22 @@ pub(crate) fn unparsable(subject: &str, error: &ParserError) -> String {
     format!("{subject} cannot be parsed as one SELECT ({})", error.trim_start_matches("sql parser error: "))
 }
 
-pub(crate) fn analyze(dialect: Dialect, catalog: &Catalog, sql: &str, parts: &[PartKind], is_bulk: bool) -> Analysis {
-    let mut analyzer = Analyzer::new(dialect, catalog, parts, is_bulk);
+pub(crate) fn analyze(dialect: Dialect, catalog: &Catalog, sql: &str, parts: &[PartKind], role: QueryRole) -> Analysis {
+    let mut analyzer = Analyzer::new(dialect, catalog, parts, role);
+    analyzer.has_backslash = sql.contains('\\');
     match parse(dialect, sql) {
         Ok(query) => {
             let outputs = analyzer.query(&query, &Scope::default());
             analyzer.read_all(&outputs.fields);
         }
-        Err(error) => analyzer.doubt(unparsable(if is_bulk { "`bulk`" } else { "it" }, &error)),
+        Err(error) => analyzer.doubt(unparsable(if analyzer.is_bulk { "`bulk`" } else { "it" }, &error)),
     }
     analyzer.finish()
 }
 
 /// What a whole table or view depends on.
 pub(crate) fn analyze_relation(dialect: Dialect, catalog: &Catalog, name: &TableName) -> Analysis {
-    let mut analyzer = Analyzer::new(dialect, catalog, &[], false);
+    let mut analyzer = Analyzer::new(dialect, catalog, &[], QueryRole::Single);
     analyzer.relation(name);
     analyzer.read_everything_since(0);
     analyzer.finish()
@@ -220,12 +283,14 @@ pub(crate) fn is_same_in_any_case(left: &str, right: &str) -> bool {
 }
 
 impl<'a> Analyzer<'a> {
-    fn new(dialect: Dialect, catalog: &'a Catalog, parts: &'a [PartKind], is_bulk: bool) -> Analyzer<'a> {
+    fn new(dialect: Dialect, catalog: &'a Catalog, parts: &'a [PartKind], role: QueryRole) -> Analyzer<'a> {
         Analyzer {
             dialect,
             catalog,
             parts,
-            is_bulk,
+            is_bulk: role == QueryRole::Bulk,
+            has_bulk: role != QueryRole::Alone,
+            has_backslash: false,
             found: Analysis::default(),
             outline: None,
             nodes: Vec::new(),
@@ -306,7 +371,15 @@ impl<'a> Analyzer<'a> {
                 self.found.reads[*read].bindings.insert(Binding { part, column: column.clone(), calls });
             }
         }
+        for at in 0..self.found.reads.len() {
+            let TableRead { filters, bindings, .. } = &mut self.found.reads[at];
+            filters.retain(|filter| !bindings.iter().any(|binding| binding.is_same_as(filter)));
+            if !self.needs_page(&self.found.reads[at]) {
+                self.found.reads[at].page = None;
+            }
+        }
         self.follow_joins();
+        self.found.has_aggregate = self.aggregates > 0;
         self.found.is_complex |= self.queries > 1;
         self.found
     }

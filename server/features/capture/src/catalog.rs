@@ -83,6 +83,13 @@ pub struct Relation {
     pub gap: Option<String>,
 }
 
+impl Relation {
+    /// The columns of its primary key.
+    pub fn key(&self) -> impl DoubleEndedIterator<Item = &Column> {
+        self.columns.iter().filter(|column| column.is_in_key)
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum RelationKind {
     #[default]
@@ -120,6 +127,8 @@ pub struct Column {
     pub is_generated: bool,
     /// Whether the log has its old value in every update that changes it, and in every deletion.
     pub is_in_identity: bool,
+    /// Whether it belongs to the primary key.
+    pub is_in_key: bool,
 }
 
 /// How a column's value is written in the keys of a mapping.
@@ -134,7 +143,9 @@ pub enum Spelling {
     Decimal,
     /// As in `2026-01-31`.
     Date,
-    /// A time or a network address. Applications write it in many ways, also with colons.
+    /// A date with a time. Applications write it in many ways, also with colons.
+    Timestamp,
+    /// Likewise, a time of day or a network address.
     Punctuated,
     Unknown,
 }
@@ -149,7 +160,8 @@ impl Spelling {
             _ if equality.is_text() => Spelling::Text,
             (_, "numeric" | "decimal") => Spelling::Decimal,
             (_, "date") => Spelling::Date,
-            (_, "time" | "timetz" | "timestamp" | "timestamptz" | "datetime") => Spelling::Punctuated,
+            (_, "timestamp" | "timestamptz" | "datetime") => Spelling::Timestamp,
+            (_, "time" | "timetz") => Spelling::Punctuated,
             (_, "inet" | "inet6" | "cidr" | "macaddr" | "macaddr8") => Spelling::Punctuated,
             _ => Spelling::Unknown,
         }
@@ -157,7 +169,7 @@ impl Spelling {
 
     /// Whether the log tells the text of a value.
     pub fn is_logged(self) -> bool {
-        !matches!(self, Spelling::Punctuated | Spelling::Unknown)
+        !matches!(self, Spelling::Timestamp | Spelling::Punctuated | Spelling::Unknown)
     }
 }
 

@@ -1,5 +1,7 @@
 //! Sets of keys that depend on tables, and the selections among them that a change affects.
 
+use crate::exemption::Exemption;
+
 /// A set of keys that depend on tables. A plan refers to each by its place in a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Dependent {
@@ -22,6 +24,8 @@ pub struct Query {
     pub tables: Vec<String>,
     /// `tables = []`: the functions and operators that it calls read no table.
     pub has_pure_calls: bool,
+    /// Whether its value may have several rows.
+    pub is_list: bool,
 }
 
 /// One key pattern or tag of a mapping. Its effects are [`Affected::Key`] and [`Affected::All`].
@@ -55,4 +59,6 @@ pub enum Affected {
     Tag(String),
     /// All of them.
     All,
+    /// Those of a selection that have no exemption.
+    Unless(Box<Affected>, Exemption),
 }

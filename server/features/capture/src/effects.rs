@@ -1,15 +1,23 @@
 //! Collects the keys that changes affect, in bounded memory.
+//!
+//! The selections of a large transaction are kept as digests, which each node compares with its keys. Only when even those are
+//! too many, all keys of a dependent are affected.
 
 use crate::catalog::{Dialect, TableName};
 use crate::dependent::Affected;
+use crate::exemption::{Exemption, PageExemption, digest_of_key, digest_of_tag};
 use crate::plan::Plan;
 use crate::row_change::RowChange;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fmt;
 
-/// Beyond either limit, the dependent with the most bytes has all its keys selected instead.
+/// Beyond either limit, the dependent with the most bytes keeps only digests.
 const SELECTIONS_MAX: usize = 32_768;
 const BYTES_MAX: usize = 4 << 20;
+/// Beyond this, the dependent with the most digests has all its keys selected instead.
+const DIGESTS_MAX: usize = 1 << 20;
+/// With more tags, the rows of one page are too many to be worth an exemption.
+const ROW_TAGS_MAX: usize = 64;
 /// About what a selection, and each of its texts, takes besides their bytes.
 const OVERHEAD: usize = 48;
 
@@ -41,12 +49,17 @@ impl fmt::Display for WideCause {
     }
 }
 
-/// The keys that some changes affect. It takes about 4 MiB at most, however many they are.
+/// The keys that some changes affect. It takes about 16 MiB at most, however many they are.
 #[derive(Clone, Debug, Default)]
 pub struct Effects {
     /// The dependents of which all keys are affected. They are not in `partial`.
     whole: BTreeMap<usize, WideCause>,
     partial: BTreeMap<usize, Selections>,
+    /// What stands for further selections.
+    digests: BTreeMap<usize, HashSet<u32>>,
+    digest_count: usize,
+    /// The dependents whose keys have no tags to compare digests with.
+    mappings: BTreeSet<usize>,
     /// The sums over `partial`.
     count: usize,
     bytes: usize,
@@ -58,13 +71,68 @@ struct Selections {
     /// Each with whether it may be new.
     keys: BTreeMap<Vec<String>, bool>,
     tags: BTreeSet<String>,
+    /// The keys and tags of pages that the rows may be behind.
+    pages: BTreeMap<Affected, PageExemption>,
     bytes: usize,
 }
 
 impl Selections {
+    fn len(&self) -> usize {
+        self.keys.len() + self.tags.len() + self.pages.len()
+    }
+
+    fn add(&mut self, selection: Affected) {
+        let before = self.len();
+        let bytes = bytes_of(&selection);
+        match selection {
+            Affected::Key { parts, may_be_new } => *self.keys.entry(parts).or_default() |= may_be_new,
+            Affected::Tag(tag) => _ = self.tags.insert(tag),
+            Affected::Unless(inner, Exemption::Page(mut exemption)) => {
+                if let Some(earlier) = self.pages.remove(&inner) {
+                    exemption.intersect(earlier);
+                }
+                if exemption.row_tags.len() > ROW_TAGS_MAX {
+                    // It spares no list from now on.
+                    exemption = PageExemption {
+                        edge_min: i128::MAX,
+                        edge_max: i128::MIN,
+                        row_tags: BTreeSet::new(),
+                        ..exemption
+                    };
+                }
+                self.pages.insert(*inner, exemption);
+                // It may have added tags to an earlier one.
+                self.bytes += bytes;
+                return;
+            }
+            Affected::All | Affected::Unless(_, Exemption::Unlisted(_)) => unreachable!("these are not partial"),
+        }
+        self.bytes += if self.len() > before { bytes } else { 0 };
+    }
+
     fn into_affected(self) -> impl Iterator<Item = Affected> {
         let keys = self.keys.into_iter().map(|(parts, may_be_new)| Affected::Key { parts, may_be_new });
-        keys.chain(self.tags.into_iter().map(Affected::Tag))
+        let pages = self.pages.into_iter().map(|(inner, it)| Affected::Unless(Box::new(inner), Exemption::Page(it)));
+        keys.chain(self.tags.into_iter().map(Affected::Tag)).chain(pages)
+    }
+}
+
+fn bytes_of(selection: &Affected) -> usize {
+    match selection {
+        Affected::Key { parts, .. } => OVERHEAD + parts.iter().map(|part| OVERHEAD + part.len()).sum::<usize>(),
+        Affected::Tag(tag) => OVERHEAD + tag.len(),
+        Affected::Unless(inner, exemption) => bytes_of(inner) + exemption.bytes(),
+        Affected::All => OVERHEAD,
+    }
+}
+
+/// `None` for all keys.
+fn digest_of(selection: &Affected) -> Option<u32> {
+    match selection {
+        Affected::Key { parts, .. } => Some(digest_of_key(parts)),
+        Affected::Tag(tag) => Some(digest_of_tag(tag)),
+        Affected::Unless(inner, _) => digest_of(inner),
+        Affected::All => None,
     }
 }
 
@@ -82,6 +150,9 @@ impl Effects {
         for watch in &table.watches {
             if self.whole.contains_key(&watch.dependent) {
                 continue;
+            }
+            if plan.is_mapping(watch.dependent) {
+                self.mappings.insert(watch.dependent);
             }
             match &row {
                 Some(row) => watch.affected(plan.dialect, row, &mut affected),
@@ -125,6 +196,10 @@ impl Effects {
         for (dependent, cause) in std::mem::take(&mut other.whole) {
             self.add_all(dependent, cause);
         }
+        self.mappings.append(&mut other.mappings);
+        for (dependent, digests) in std::mem::take(&mut other.digests) {
+            self.add_digests(dependent, digests);
+        }
         for (dependent, selection) in other.into_affected() {
             self.add(dependent, selection);
         }
@@ -137,12 +212,12 @@ impl Effects {
 
     /// The number of selections.
     pub fn len(&self) -> usize {
-        self.whole.len() + self.count
+        self.whole.len() + self.count + self.digest_count
     }
 
     /// About the memory that the selections take.
     pub fn bytes(&self) -> usize {
-        self.bytes + self.whole.len() * OVERHEAD
+        self.bytes + self.whole.len() * OVERHEAD + self.digest_count * size_of::<u32>()
     }
 
     /// By the table that the log names. Tables without dependents are left out.
@@ -161,6 +236,11 @@ impl Effects {
         for (dependent, selections) in self.partial {
             all.extend(selections.into_affected().map(|selection| (dependent, selection)));
         }
+        for (dependent, digests) in self.digests {
+            let mut digests = Vec::from_iter(digests);
+            digests.sort_unstable();
+            all.push((dependent, Affected::Unless(Box::new(Affected::All), Exemption::Unlisted(digests))));
+        }
         all
     }
 
@@ -178,38 +258,56 @@ impl Effects {
         if self.whole.contains_key(&dependent) {
             return false;
         }
-        let own = self.partial.entry(dependent).or_default();
-        let (is_new, bytes) = match selection {
-            Affected::All => return self.add_all(dependent, WideCause::Anything),
-            Affected::Key { parts, may_be_new } => {
-                let bytes = OVERHEAD + parts.iter().map(|part| OVERHEAD + part.len()).sum::<usize>();
-                let before = own.keys.len();
-                *own.keys.entry(parts).or_default() |= may_be_new;
-                (own.keys.len() > before, bytes)
-            }
-            Affected::Tag(tag) => {
-                let bytes = OVERHEAD + tag.len();
-                (own.tags.insert(tag), bytes)
-            }
-        };
-        if is_new {
-            own.bytes += bytes;
-            self.bytes += bytes;
-            self.count += 1;
+        if selection == Affected::All {
+            return self.add_all(dependent, WideCause::Anything);
         }
+        if self.digests.contains_key(&dependent) {
+            return self.add_digests(dependent, digest_of(&selection));
+        }
+        let own = self.partial.entry(dependent).or_default();
+        let count = own.len();
+        let bytes = own.bytes;
+        own.add(selection);
+        let is_new = own.len() > count;
+        self.count += own.len() - count;
+        self.bytes += own.bytes - bytes;
         while (self.count > SELECTIONS_MAX || self.bytes > BYTES_MAX)
             && let Some(largest) = self.partial.iter().max_by_key(|(_, it)| it.bytes).map(|(dependent, _)| *dependent)
         {
-            self.add_all(largest, WideCause::TooManyKeys);
+            let selections = self.take_partial(largest);
+            self.add_digests(largest, selections.into_affected().filter_map(|selection| digest_of(&selection)));
         }
         is_new
     }
 
-    fn add_all(&mut self, dependent: usize, cause: WideCause) -> bool {
-        if let Some(replaced) = self.partial.remove(&dependent) {
-            self.count -= replaced.keys.len() + replaced.tags.len();
-            self.bytes -= replaced.bytes;
+    /// Returns whether any is new.
+    fn add_digests(&mut self, dependent: usize, digests: impl IntoIterator<Item = u32>) -> bool {
+        if self.mappings.contains(&dependent) || self.whole.contains_key(&dependent) {
+            return self.add_all(dependent, WideCause::TooManyKeys);
         }
+        let own = self.digests.entry(dependent).or_default();
+        let before = own.len();
+        own.extend(digests);
+        let added = own.len() - before;
+        self.digest_count += added;
+        while self.digest_count > DIGESTS_MAX
+            && let Some(largest) = self.digests.iter().max_by_key(|(_, it)| it.len()).map(|(dependent, _)| *dependent)
+        {
+            self.add_all(largest, WideCause::TooManyKeys);
+        }
+        added > 0
+    }
+
+    fn take_partial(&mut self, dependent: usize) -> Selections {
+        let taken = self.partial.remove(&dependent).unwrap_or_default();
+        self.count -= taken.len();
+        self.bytes -= taken.bytes;
+        taken
+    }
+
+    fn add_all(&mut self, dependent: usize, cause: WideCause) -> bool {
+        self.take_partial(dependent);
+        self.digest_count -= self.digests.remove(&dependent).map_or(0, |digests| digests.len());
         let is_new = !self.whole.contains_key(&dependent);
         self.whole.entry(dependent).or_insert(cause);
         is_new

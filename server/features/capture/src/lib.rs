@@ -12,7 +12,12 @@ mod comparison;
 mod dependent;
 #[cfg(feature = "sql")]
 mod effects;
+mod exemption;
+#[cfg(feature = "sql")]
+mod filter;
 mod folding;
+#[cfg(feature = "sql")]
+mod page;
 mod part_tags;
 #[cfg(feature = "sql")]
 mod plan;
@@ -33,6 +38,7 @@ pub use catalog::{
 pub use dependent::{Affected, Dependent, Mapping, PartKind, Query};
 #[cfg(feature = "sql")]
 pub use effects::{Effects, TableCounts, WideCause};
+pub use exemption::{Exemption, PageExemption};
 pub use folding::fold;
 pub use part_tags::{PART_TAG_LEN_MAX, TAGS_PER_PART_MAX, part_tags};
 #[cfg(feature = "sql")]
@@ -40,5 +46,5 @@ pub use plan::{Plan, check_query};
 #[cfg(feature = "sql")]
 pub use problem::Problem;
 pub use query_outline::{QueryOutline, TableMention};
-pub use read_set::{ReadSetQuery, ReadSets, UNRECORDED_TAG};
+pub use read_set::{ReadSetQuery, ReadSets, UNRECORDED_TAG, Width};
 pub use row_change::{Cell, RowChange};

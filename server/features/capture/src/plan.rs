@@ -2,18 +2,18 @@
 
 mod dependencies;
 mod explanation;
+mod set_query;
 mod value_sets;
 mod version;
 mod watch;
 
-use crate::analysis::{analyze, parse, unparsable};
+use crate::analysis::{QueryRole, analyze, parse, unparsable};
 use crate::catalog::{Catalog, Dialect, Spelling, TableName};
 use crate::dependent::{Dependent, Query};
 use crate::problem::Problem;
 use crate::read_set::ReadSetQuery;
 use dependencies::Dependencies;
 use std::collections::{BTreeSet, HashMap};
-use value_sets::ValueSet;
 pub(crate) use watch::WatchedTable;
 
 /// Refuses a query without `tables` that cannot be parsed, or that calls a function which is not built in. What only the
@@ -23,13 +23,15 @@ pub fn check_query(dialect: Dialect, query: &Query) -> Result<(), Problem> {
         return Ok(());
     }
     let kinds: Vec<_> = query.parts.iter().map(|(_, kind)| *kind).collect();
-    for (subject, sql, is_bulk) in [("it", Some(&query.sql), false), ("`bulk`", query.bulk.as_ref(), true)] {
+    for (subject, sql, role) in
+        [("it", Some(&query.sql), QueryRole::Single), ("`bulk`", query.bulk.as_ref(), QueryRole::Bulk)]
+    {
         let Some(sql) = sql else { continue };
         if let Err(error) = parse(dialect, sql) {
             return Err(Problem::HiddenTables(unparsable(subject, &error)));
         }
         if !query.has_pure_calls
-            && let Some(call) = analyze(dialect, &Catalog::default(), sql, &kinds, is_bulk).calls.pop_first()
+            && let Some(call) = analyze(dialect, &Catalog::default(), sql, &kinds, role).calls.pop_first()
         {
             return Err(Problem::UnknownCall(call));
         }
@@ -70,11 +72,11 @@ impl Plan {
         self.dependents.iter().flat_map(|it| &it.names).cloned().collect()
     }
 
-    /// The tables whose log lacks the old value of a column that selects keys, where no read set makes up for that.
+    /// The tables whose log lacks the old value of a column that selects keys, where no read set may make up for that.
     pub fn tables_lacking_old_rows(&self) -> BTreeSet<TableName> {
         let mut tables = BTreeSet::new();
         for dependent in &self.dependents {
-            for read in dependent.reads.iter().filter(|read| ValueSet::of_rows(dependent, read).is_none()) {
+            for read in dependent.reads.iter().filter(|read| dependent.needs_old_rows(self.dialect, read)) {
                 tables.extend(dependent.tables_lacking_old_values(read).cloned());
             }
         }
@@ -83,7 +85,7 @@ impl Plan {
 
     /// What the loads of a dependent have to record, if anything.
     pub fn read_set_query(&self, dependent: usize) -> Option<ReadSetQuery> {
-        value_sets::query(self.dialect, self.dependents.get(dependent)?)
+        set_query::query(self.dialect, self.dependents.get(dependent)?)
     }
 
     /// How the placeholders of a mapping are written, as far as the catalog has their columns.
@@ -122,6 +124,10 @@ impl Plan {
         let function = name.name.to_lowercase();
         let uses = move |it: &Dependencies| it.relations.contains_key(name) || it.definitions.contains_key(&function);
         self.dependents.iter().enumerate().filter(move |(_, it)| uses(it)).map(|(dependent, _)| dependent)
+    }
+
+    pub(crate) fn is_mapping(&self, dependent: usize) -> bool {
+        self.dependents[dependent].is_mapping
     }
 
     pub(crate) fn dependent_count(&self) -> usize {

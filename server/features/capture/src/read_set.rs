@@ -57,6 +57,18 @@ fn tag_of_any(set: usize) -> String {
     format!("j{set}*")
 }
 
+/// How well the tags of a key stand for its rows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Width {
+    Exact,
+    /// Some stand for ranges of integers.
+    Ranges,
+    /// Some stand for whole tables.
+    Tables,
+    /// All do, so the key is no better off than one without a read set.
+    Whole,
+}
+
 /// The values of each set. `None` if they may be any.
 type Sets = Vec<Option<BTreeSet<String>>>;
 
@@ -109,8 +121,8 @@ impl<'a> ReadSets<'a> {
         }
     }
 
-    /// At most `count_max` tags for the key at a place, and whether they cover a whole table. `None` without a read set.
-    pub fn tags(&self, key: usize, count_max: usize) -> Option<(Vec<String>, bool)> {
+    /// At most `count_max` tags for the key at a place. `None` without a read set.
+    pub fn tags(&self, key: usize, count_max: usize) -> Option<(Vec<String>, Width)> {
         let sets = self.by_class.get(self.classes.get(key)?.as_ref()?)?;
         let coarsen = |set: usize, level: usize| -> Option<BTreeSet<String>> {
             let shift = *SHIFTS.get(level)?;
@@ -124,10 +136,18 @@ impl<'a> ReadSets<'a> {
             levels[largest] += 1;
             tags[largest] = coarsen(largest, levels[largest]);
         }
-        let is_wide = tags.contains(&None);
+        let width = if tags.iter().all(Option::is_none) {
+            Width::Whole
+        } else if tags.contains(&None) {
+            Width::Tables
+        } else if levels.iter().any(|level| *level > 0) {
+            Width::Ranges
+        } else {
+            Width::Exact
+        };
         let each =
             tags.into_iter().enumerate().flat_map(|(set, tags)| tags.unwrap_or_else(|| [tag_of_any(set)].into()));
-        Some((each.collect(), is_wide))
+        Some((each.collect(), width))
     }
 }
 

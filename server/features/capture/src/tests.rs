@@ -33,6 +33,7 @@ fn relation(kind: RelationKind, columns: &str) -> Relation {
             spelling: Spelling::of(equality, kind),
             is_generated: kind == "generated",
             is_in_identity: at == 0,
+            is_in_key: at == 0,
         }
     };
     Relation {
@@ -103,5 +104,11 @@ fn is_selected(affected: &[(usize, Affected)], key: &[(PartKind, &str)]) -> bool
         Affected::Key { parts, .. } => parts.iter().map(String::as_str).eq(key.iter().map(|(_, text)| *text)),
         Affected::Tag(tag) => part_tags(key).contains(tag),
         Affected::All => true,
+        Affected::Unless(inner, exemption) => {
+            let parts: Vec<String> = key.iter().map(|(_, text)| (*text).to_owned()).collect();
+            let tags = part_tags(key);
+            is_selected(&[(0, (**inner).clone())], key)
+                && !exemption.spares(&parts, &Vec::from_iter(tags.iter().map(String::as_str)))
+        }
     })
 }

@@ -225,6 +225,11 @@ impl OriginAccounts {
         }
     }
 
+    /// Whether the load with this token replaces a value that a change at its origin has outdated.
+    pub fn is_reload_of_change(&self, token: u64) -> bool {
+        self.accounts.lock().values().any(|account| account.reloads.is_running(token))
+    }
+
     /// Notes the end of a reload. It `is_settled` if it has replaced the outdated value, or made it stale.
     pub fn end_reload(&self, token: u64, is_settled: bool) {
         self.accounts.lock().values_mut().for_each(|account| account.reloads.end(token, is_settled));

@@ -9,7 +9,7 @@
 //! under the barrier instead, so that no read finds an outdated value fresh.
 
 use crate::HasOrigins;
-use crate::background::{command, context_of, serves, write_key};
+use crate::background::{command, context_of, serves, with_key, write_key};
 use crate::ledger::LedgerWork;
 use crate::{guards, reads};
 use larder_engine::cache::InvalidationTarget;
@@ -18,18 +18,22 @@ use larder_engine::row::KeyOperation;
 use larder_engine::session::{Session, SessionKind, WriteCause};
 use larder_engine::{Engine, key_watchers};
 use larder_operations::guards::admit_key;
-use larder_origin::Change;
+use larder_origin::{Change, Exemption};
 use larder_pipeline::blocking::serve_blocked;
 use larder_pipeline::dispatch::Call;
 use larder_request::reply::Reply;
 use larder_request::words::OwnedWords;
 use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
 
 /// The most actions of a takeover that visit all stripes. With more, all keys become stale.
 const REPLAYED_INVALIDATIONS_MAX: usize = 256;
 
 /// The most keys of a tag that are deleted one by one. That costs about as much as a visit to all stripes.
 const DELETED_KEYS_MAX: usize = 32;
+
+/// The most keys of a tag that are each asked whether a changed row is behind their page.
+const PAGES_MAX: usize = 256;
 
 /// What an action that visits all stripes counts as, in keys.
 const ALL_STRIPES_COST: usize = 64;
@@ -40,6 +44,8 @@ pub enum Action {
     Delete(Box<[u8]>),
     /// Queue a key for a load if it has a value, and otherwise delete it.
     Reload(Box<[u8]>),
+    /// Do one of those two, unless the key has an exemption. A running load of it is outdated in any case.
+    Unless(Box<Action>, Arc<Exemption>),
     /// Add a key to its guard.
     Admit(Box<[u8]>),
     /// Delete the keys of a stripe that have a tag with this prefix.
@@ -126,11 +132,14 @@ pub fn replay_backlog(engine: &Engine) {
 
 /// Makes changes remove the keys that they would load again.
 fn without_reloads(changes: Vec<(usize, Change)>) -> Vec<(usize, Change)> {
-    let removal = |change| match change {
-        Change::Refresh(key) => Change::Invalidate(key),
-        Change::ReloadTag(tag) => Change::InvalidateTag(tag),
-        other => other,
-    };
+    fn removal(change: Change) -> Change {
+        match change {
+            Change::Refresh(key) => Change::Invalidate(key),
+            Change::ReloadTag(tag) => Change::InvalidateTag(tag),
+            Change::Unless(inner, exemption) => Change::Unless(Box::new(removal(*inner)), exemption),
+            other => other,
+        }
+    }
     changes.into_iter().map(|(db, change)| (db, removal(change))).collect()
 }
 
@@ -175,19 +184,33 @@ enum TagEffect {
     Reload,
 }
 
+/// The changes of some tags that are searched together: their database, their effect, and the most keys of each that are handled
+/// one by one.
+type TagGroup = (usize, TagEffect, usize);
+
 /// Up to `reloads_max` keys are loaded again for their tags.
 fn plan_changes(engine: &Engine, changes: &[(usize, Change)], reloads_max: usize) -> Vec<(usize, Action)> {
     let mut actions = Vec::new();
-    let mut tags: BTreeMap<(usize, TagEffect), Vec<&[u8]>> = BTreeMap::new();
+    let mut tags: BTreeMap<TagGroup, BTreeMap<&[u8], Vec<Option<&Arc<Exemption>>>>> = BTreeMap::new();
     let mut seen = HashSet::with_capacity(changes.len());
     for (db, change) in changes.iter().filter(|change| seen.insert(*change)) {
         let (db, name) = (*db, change.name().as_bytes());
+        let (change, exemption) = change.split();
+        let mut add_tag = |effect: TagEffect, keys_max: usize| {
+            let keys_max = match exemption.map(Arc::as_ref) {
+                Some(Exemption::Page(_)) => keys_max.max(PAGES_MAX),
+                Some(Exemption::Unlisted(_)) => usize::MAX,
+                None => keys_max,
+            };
+            tags.entry((db, effect, keys_max)).or_default().entry(name).or_default().push(exemption);
+        };
         match change {
-            Change::Invalidate(_) => actions.push((db, Action::Delete(name.into()))),
-            Change::Refresh(_) => actions.push((db, Action::Reload(name.into()))),
-            Change::InvalidateTag(_) => tags.entry((db, TagEffect::Remove)).or_default().push(name),
-            Change::RefreshTag(_) => tags.entry((db, TagEffect::MakeStale)).or_default().push(name),
-            Change::ReloadTag(_) => tags.entry((db, TagEffect::Reload)).or_default().push(name),
+            Change::Invalidate(_) => actions.push((db, unless(Action::Delete(name.into()), exemption))),
+            Change::Refresh(_) => actions.push((db, unless(Action::Reload(name.into()), exemption))),
+            Change::InvalidateTag(_) => add_tag(TagEffect::Remove, DELETED_KEYS_MAX),
+            Change::RefreshTag(_) => add_tag(TagEffect::MakeStale, 0),
+            Change::ReloadTag(_) => add_tag(TagEffect::Reload, reloads_max),
+            Change::Unless(..) => unreachable!("a change has one exemption at most"),
             Change::InvalidatePrefix(_) => actions.push((db, Action::Clear(name.into()))),
             Change::InvalidateTagPrefix(_) => {
                 engine.recent_invalidations.record(InvalidationTarget::TagPrefix(name.into()));
@@ -199,25 +222,37 @@ fn plan_changes(engine: &Engine, changes: &[(usize, Change)], reloads_max: usize
             Change::AdmitPrefix(_) => actions.push((db, Action::DeleteGuards(name.into()))),
         }
     }
-    for ((db, effect), tags) in tags {
+    for ((db, effect, keys_max), group) in tags {
+        let tags: Vec<&[u8]> = group.keys().copied().collect();
         engine.recent_invalidations.record_tags(&tags);
-        let found = match effect {
-            TagEffect::Remove => engine.store.find_tagged(db, &tags, DELETED_KEYS_MAX, usize::MAX),
-            TagEffect::MakeStale => engine.store.find_tagged(db, &tags, 0, 0),
-            TagEffect::Reload => engine.store.find_tagged(db, &tags, reloads_max, reloads_max),
-        };
-        for (tag, keys) in tags.into_iter().zip(found) {
-            match (keys, effect) {
-                (None, TagEffect::Remove) => actions.push((db, Action::InvalidateTag(tag.into()))),
-                (None, _) => actions.push((db, Action::MakeTagStale(tag.into()))),
-                (Some(keys), TagEffect::Reload) => {
-                    actions.extend(keys.into_iter().map(|key| (db, Action::Reload(key))))
+        let found = engine.store.find_tagged(
+            db,
+            &tags,
+            keys_max,
+            if effect == TagEffect::Remove { usize::MAX } else { keys_max },
+        );
+        let of_key = if effect == TagEffect::Reload { Action::Reload } else { Action::Delete };
+        for ((tag, exemptions), keys) in group.into_iter().zip(found) {
+            match keys {
+                None if effect == TagEffect::MakeStale => actions.push((db, Action::MakeTagStale(tag.into()))),
+                None => actions.push((db, Action::InvalidateTag(tag.into()))),
+                Some(keys) => {
+                    for key in keys {
+                        actions
+                            .extend(exemptions.iter().map(|exemption| (db, unless(of_key(key.clone()), *exemption))));
+                    }
                 }
-                (Some(keys), _) => actions.extend(keys.into_iter().map(|key| (db, Action::Delete(key)))),
             }
         }
     }
     actions
+}
+
+fn unless(action: Action, exemption: Option<&Arc<Exemption>>) -> Action {
+    match exemption {
+        Some(exemption) => Action::Unless(Box::new(action), exemption.clone()),
+        None => action,
+    }
 }
 
 /// Does an action. Returns about how much work that was, in keys.
@@ -235,6 +270,10 @@ pub fn perform(
     match action {
         Action::Delete(name) => delete(engine, session, &name),
         Action::Reload(name) => queue_reload(engine, session, position, &name),
+        Action::Unless(action, exemption) => match &*action {
+            Action::Delete(name) | Action::Reload(name) if spare(engine, session, name, &exemption) => {}
+            _ => return perform(engine, session, position, db, *action),
+        },
         Action::Admit(name) if is_elsewhere(engine, &name) => {}
         Action::Admit(name) => {
             let key = engine.store.key(&name);
@@ -257,6 +296,20 @@ pub fn perform(
     cost
 }
 
+/// Returns whether the exemption applies to a key. A load that has begun before the change is then outdated.
+fn spare(engine: &Engine, session: &mut Session, name: &[u8], exemption: &Exemption) -> bool {
+    let key = engine.store.key(name);
+    let Some(source) = engine.origins().source_of(session.db, name) else { return false };
+    let mut is_spared = false;
+    if serves(engine, key) {
+        with_key(engine, session, context_of(engine, session), key, |cx| {
+            is_spared = source.is_spared(name, &cx.store.tags_of_any_entry(key), exemption);
+            larder_operations::loads::outdate_key(engine, cx.store.db(), key);
+        });
+    }
+    is_spared
+}
+
 fn queue_reload(engine: &Engine, session: &mut Session, position: LedgerPosition<'_>, name: &[u8]) {
     let key = engine.store.key(name);
     let mut is_cached = false;
@@ -270,7 +323,7 @@ fn queue_reload(engine: &Engine, session: &mut Session, position: LedgerPosition
                     .accounts()
                     .with(position.origin, |it| it.reloads.add((db, name.into()), position.number, now_ms));
             if is_refused {
-                reads::make_stale(cx, key);
+                reads::give_up_reload(cx, key);
             }
         });
     }

@@ -5,6 +5,7 @@
 
 mod audit;
 mod hottest;
+mod outage;
 
 use super::changes::{self, LedgerPosition};
 use crate::HasOrigins;
@@ -12,6 +13,7 @@ use crate::background::{command, context_of, serves, with_key, write_key};
 use crate::in_flight::OriginLoad;
 use crate::ledger::LedgerWork;
 use crate::{handover, in_flight, reads, restarts};
+use larder_commands::prelude::Ctx;
 use larder_engine::cluster::{CachedView, SlotAccess};
 use larder_engine::row::KeyOperation;
 use larder_engine::session::{Session, SessionKind, WriteCause};
@@ -65,7 +67,7 @@ struct OriginHost {
     audits: RefCell<audit::Audits>,
     /// Results that wait until the node serves their key again, so that it need not be loaded twice.
     postponed: RefCell<Vec<(Arc<OriginLoad>, LoadResult)>>,
-    /// Loads that have not replaced an outdated value, which becomes stale once the node may write.
+    /// Loads that have not replaced an outdated value, which ends once the node may write.
     failed_reloads: RefCell<Vec<Arc<OriginLoad>>>,
     repeats: RefCell<handover::RecordRepeats>,
 }
@@ -74,6 +76,15 @@ struct OriginHost {
 fn owns(engine: &Engine, key: Key<'_>) -> bool {
     let is_primary = |access: SlotAccess<'_>| access.view.is_primary && access.view.is_in_own_shard(key.place.slot);
     CachedView::default().current(&engine.cluster).is_some_and(is_primary)
+}
+
+/// Ends a value that a reload has not replaced. If only a client has asked for that, the value may well be right.
+fn end_outdated_value(cx: &mut Ctx<'_>, key: Key<'_>, load: &OriginLoad) {
+    if cx.engine.accounts().is_reload_of_change(load.token) {
+        reads::give_up_reload(cx, key);
+    } else {
+        reads::make_stale(cx, key);
+    }
 }
 
 impl OriginHost {
@@ -135,7 +146,7 @@ impl OriginHost {
                 let is_stored = cx.store.changes() != changes;
                 is_outdated = has_lease && !is_stored;
                 if is_outdated && may_write {
-                    reads::make_stale(cx, key);
+                    end_outdated_value(cx, key, load);
                 }
             });
             if is_outdated && !may_write {
@@ -147,7 +158,7 @@ impl OriginHost {
         load.wake_readers();
     }
 
-    /// Makes the value stale that a load has not replaced. Returns whether that is done, or up to another node.
+    /// Ends the value that a load has not replaced. Returns whether that is done, or up to another node.
     fn end_failed_reload(&self, load: &OriginLoad) -> bool {
         let engine = &*self.engine;
         let key = engine.store.key(&load.key);
@@ -156,7 +167,7 @@ impl OriginHost {
                 if !self.admits(Caller::Invalidation, Some(key), session) {
                     return false;
                 }
-                write_key(engine, session, key, KeyOperation::Expiry, |cx| reads::make_stale(cx, key));
+                write_key(engine, session, key, KeyOperation::Expiry, |cx| end_outdated_value(cx, key, load));
             }
             engine.accounts().end_reload(load.token, true);
             true
@@ -249,7 +260,7 @@ impl OriginHost {
     }
 
     /// Begins the load of the next key that waits for one, if its origin has room. After the origin's timeout, the value
-    /// becomes stale instead. Returns whether the key has left the queue.
+    /// is given up instead. Returns whether the key has left the queue.
     fn begin_reload(&self, origin: &str) -> bool {
         let engine = &*self.engine;
         let next = engine.accounts().with(origin, |it| Some((it.reloads.first_waiting()?, it.reloads.running())));
@@ -270,7 +281,7 @@ impl OriginHost {
             if serves(engine, key) {
                 write_key(engine, session, key, KeyOperation::Expiry, |cx| match source {
                     Some(_) => token = reads::reload_if_cached(cx, key),
-                    None => reads::make_stale(cx, key),
+                    None => reads::give_up_reload(cx, key),
                 });
             } else {
                 changes::delete(engine, session, &name);
@@ -348,6 +359,7 @@ impl Host for OriginHost {
             // The keys stay, so nothing else ends the copies of their values.
             self.engine.hot_reads.forget_all();
             self.batch(0, false, |_| tracking::invalidate_all(&self.engine));
+            self.keep_values_for_outage(origin);
         }
         let is_change = matches!(event, ListenerEvent::Change(..) | ListenerEvent::Synced);
         let is_batch = matches!(event, ListenerEvent::Batch { .. });

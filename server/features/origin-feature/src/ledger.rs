@@ -48,7 +48,7 @@ pub struct WorkTicket {
 
 /// The account of one origin, with positions of the type `P`.
 pub struct ChangeLedger<P> {
-    /// Changes with their databases. Only their names count as bytes.
+    /// Changes with their databases. Only their names and exemptions count as bytes.
     log: ChangeLog<(usize, Change)>,
     changes_max: usize,
     /// The checkpoints since the last interruption, each with the number of the change that follows it.
@@ -85,8 +85,8 @@ impl<P> Default for ChangeLedger<P> {
 impl<P: Clone + PartialEq> ChangeLedger<P> {
     /// Logs a change.
     pub fn add_change(&mut self, db: usize, change: Change) {
-        let name_bytes = change.name().len();
-        self.log.push((db, change), name_bytes);
+        let bytes = change.bytes();
+        self.log.push((db, change), bytes);
         self.log.trim(self.changes_max, NAME_BYTES_MAX);
         while self.checkpoints.front().is_some_and(|(_, number)| *number < self.log.numbers().start) {
             self.checkpoints.pop_front();

@@ -73,6 +73,10 @@ impl Loader for ReadThrough {
         client_writes::add_tags(&self.origins, commit, write);
     }
 
+    fn tags_of_written(&self, db: usize, key: &[u8]) -> Vec<String> {
+        self.origins.source_of(db, key).and_then(|source| source.tags_of_written(key)).unwrap_or_default()
+    }
+
     fn tagged(&self, cx: &mut Ctx<'_>, key: Key<'_>, tags: &[&[u8]]) {
         if reads::source_of(cx, key).is_some_and(|source| has_followed(&source, key.bytes, tags)) {
             reads::make_stale(cx, key);

@@ -13,7 +13,7 @@ use crate::HasOrigins;
 use crate::ReadThrough;
 use crate::in_flight::OriginLoad;
 pub use audit::audited_entry;
-pub use fill::{finish_load, remove};
+pub use fill::{finish_load, keep_for_outage, remove};
 use larder_commands::cache::{self, CACHE, ValueView, WholeString};
 use larder_commands::prelude::*;
 use larder_commands::string;
@@ -27,7 +27,7 @@ use larder_types::hash::Hash;
 use larder_types::object::CollectionType;
 use lookup::Lookup;
 pub use lookup::{load_ahead, preload};
-pub use reload::{make_stale, prepare_reload, reload_if_cached};
+pub use reload::{give_up_reload, make_stale, prepare_reload, reload_if_cached};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 

@@ -38,6 +38,10 @@ impl ReloadQueue {
         self.running.len()
     }
 
+    pub fn is_running(&self, token: u64) -> bool {
+        self.running.contains_key(&token)
+    }
+
     /// The number of the oldest change that has a key here.
     pub fn first_number(&self) -> Option<u64> {
         self.counts.keys().next().copied()

@@ -94,7 +94,7 @@ impl Capture {
             lag_max,
             outage_max,
             needs_overlap: crate::url::dialect_of(&log_settings.login.url) == Some(larder_capture::Dialect::Postgres)
- && log_settings.slot.is_none(),
+                && log_settings.slot.is_none(),
             audit_rate,
             log_settings,
             definition: Mutex::default(),

@@ -63,6 +63,7 @@ impl FeedBatch {
     pub fn for_other_version(&self) -> FeedBatch {
         let mut batch = self.clone();
         for (_, change) in &mut batch.changes {
+            *change = change.split().0.clone();
             if let Change::InvalidateTag(tag) | Change::ReloadTag(tag) = change {
                 tag.truncate(tag_of_whole_rule(tag).len());
             }

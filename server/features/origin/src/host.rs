@@ -4,6 +4,7 @@ use crate::error::LoadError;
 use crate::load::{LoadRequest, Loaded};
 use crate::origin::Origin;
 use crate::source::Source;
+use larder_capture::Exemption;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -22,13 +23,13 @@ pub enum Change {
     /// Remove the key.
     Invalidate(String),
     /// Load the key again if it has a fresh value, which is served meanwhile. A stale value or a negative entry is removed.
-    /// A value that cannot be loaded in time becomes stale.
+    /// A value that cannot be loaded in time becomes stale, or with `capture` is removed.
     Refresh(String),
     /// Remove the keys with this tag.
     InvalidateTag(String),
     /// Make the keys with this tag stale.
     RefreshTag(String),
-    /// Like [`Change::Refresh`], for each key with this tag. If they are too many, they become stale.
+    /// Like [`Change::Refresh`], for each key with this tag. If they are too many, they are removed.
     ReloadTag(String),
     /// Remove the keys with this prefix or [shape](larder_base::key_shape). It stops the workers for a moment.
     InvalidatePrefix(String),
@@ -38,26 +39,40 @@ pub enum Change {
     Admit(String),
     /// The database may have further keys of the rule with this prefix, so its guard is deleted.
     AdmitPrefix(String),
+    /// A change of a key or a tag, which leaves the values that have an exemption. It still outdates their loads.
+    Unless(Box<Change>, Arc<Exemption>),
 }
 
 impl Change {
     /// The key, the tag or the prefix.
     pub fn name(&self) -> &str {
-        let (Change::Invalidate(name)
-        | Change::Refresh(name)
-        | Change::InvalidateTag(name)
-        | Change::RefreshTag(name)
-        | Change::ReloadTag(name)
-        | Change::InvalidatePrefix(name)
-        | Change::InvalidateTagPrefix(name)
-        | Change::Admit(name)
-        | Change::AdmitPrefix(name)) = self;
-        name
+        match self {
+            Change::Invalidate(name)
+            | Change::Refresh(name)
+            | Change::InvalidateTag(name)
+            | Change::RefreshTag(name)
+            | Change::ReloadTag(name)
+            | Change::InvalidatePrefix(name)
+            | Change::InvalidateTagPrefix(name)
+            | Change::Admit(name)
+            | Change::AdmitPrefix(name) => name,
+            Change::Unless(inner, _) => inner.name(),
+        }
+    }
+
+    /// The change without its exemption, and that.
+    pub fn split(&self) -> (&Change, Option<&Arc<Exemption>>) {
+        if let Change::Unless(inner, exemption) = self { (inner, Some(exemption)) } else { (self, None) }
+    }
+
+    /// About the memory that it takes, besides its own size.
+    pub fn bytes(&self) -> usize {
+        self.name().len() + self.split().1.map_or(0, |exemption| exemption.bytes())
     }
 
     /// The key, if the change is about one.
     pub fn key(&self) -> Option<&str> {
-        matches!(self, Change::Invalidate(_) | Change::Refresh(_) | Change::Admit(_)).then(|| self.name())
+        matches!(self.split().0, Change::Invalidate(_) | Change::Refresh(_) | Change::Admit(_)).then(|| self.name())
     }
 }
 
@@ -138,6 +153,26 @@ impl Origin {
     pub fn overdue(&self) -> (Duration, bool) {
         let time = Duration::from_millis(self.now_ms().saturating_sub(self.counts.overdue_since_ms.load(Relaxed)));
         (time, self.capture().is_some_and(|capture| time < capture.outage_max))
+    }
+
+    /// How long a value is kept after its TTL: until the node would have noticed an outage, or else until that is too long.
+    pub fn time_to_keep(&self) -> Duration {
+        match self.capture().filter(|capture| !capture.outage_max.is_zero()) {
+            Some(capture) if self.is_overdue() => capture.lag_max() + capture.outage_max,
+            Some(capture) => capture.lag_max() + 10 * TICK,
+            None => Duration::ZERO,
+        }
+    }
+
+    /// Whether a value whose TTL has ended this long ago was fresh when changes ceased to arrive, and may stand in for a load.
+    pub fn has_expired_in_outage(&self, age: Duration) -> bool {
+        let Some(capture) = self.capture() else { return false };
+        let (time, is_within_outage) =
+            if self.is_overdue() { self.overdue() } else { (Duration::ZERO, !capture.outage_max.is_zero()) };
+        self.is_in_doubt()
+            && self.counts.is_only_delayed.load(Relaxed)
+            && is_within_outage
+            && age <= time + capture.lag_max()
     }
 
     /// Whether a key that no reader waits for may be loaded, besides `running` others. Such loads leave half of the

@@ -93,7 +93,8 @@ impl<W> Scheduler<W> {
         waker: W,
         now: Instant,
     ) -> Ticket {
-        let empty = || LaneState { active: HashSet::default(), concurrency, waiting: BTreeMap::new(), pace: Pace::default() };
+        let empty =
+            || LaneState { active: HashSet::default(), concurrency, waiting: BTreeMap::new(), pace: Pace::default() };
         let state = self.lanes.entry(lane.clone()).or_insert_with(empty);
         self.last_ticket += 1;
         let ticket = Ticket { deadline, number: self.last_ticket };
@@ -249,7 +250,10 @@ mod tests {
         let mut scheduler = Scheduler::new(8);
         let lane = lane(0, "a");
         let tickets = ["old", "middle", "new"].map(|name| scheduler.enter(&lane, None, *START + TIMEOUT, name, *START));
-        assert_eq!([true, false].map(|is_failing| scheduler.grant(1, |_| is_failing, *START)), [Some("new"), Some("old")]);
+        assert_eq!(
+            [true, false].map(|is_failing| scheduler.grant(1, |_| is_failing, *START)),
+            [Some("new"), Some("old")]
+        );
         tickets.into_iter().for_each(|ticket| scheduler.leave(&lane, ticket));
         assert_eq!(scheduler.active, 0);
         assert!(scheduler.lanes.is_empty() && scheduler.active_by_source.is_empty());

@@ -5,7 +5,7 @@ use crate::capture::Target;
 use crate::origin::Origin;
 use crate::pattern::{KeyPattern, Template};
 use crate::stats::LoadCounts;
-use larder_capture::UNRECORDED_TAG;
+use larder_capture::{Exemption, UNRECORDED_TAG};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -172,6 +172,14 @@ impl Source {
         let target = self.target.as_ref()?;
         let of_parts = target.tags_of(&self.parts(key)?[1..]);
         Some([target.tag_with(UNRECORDED_TAG)].into_iter().chain(of_parts).collect())
+    }
+
+    /// Whether an exemption applies to a key with these tags.
+    pub fn is_spared(&self, key: &[u8], tags: &[Box<[u8]>], exemption: &Exemption) -> bool {
+        let Some((target, parts)) = self.target.as_ref().zip(self.parts(key)) else { return false };
+        let start = target.tag_with("");
+        let own: Vec<&str> = tags.iter().filter_map(|tag| str::from_utf8(tag).ok()?.strip_prefix(&start)).collect();
+        exemption.spares(&parts[1..], &own)
     }
 
     /// The number of parts of a key, or of arguments of a named query.

@@ -30,8 +30,8 @@ use crate::pattern::{PartType, Template};
 use crate::source::{Shape, Source};
 pub(crate) use background::{BackgroundTasks, ListenAddress, check_listener, start_background_tasks};
 pub(crate) use capture::{NO_READER_YET, check_capture};
-pub(crate) use driver::DatabaseLogin;
 use driver::Address;
+pub(crate) use driver::DatabaseLogin;
 pub(crate) use log::LogSettings;
 use parking_lot::Mutex;
 use pool::Pool;
@@ -70,7 +70,11 @@ impl Origin {
 
 impl SqlOrigin {
     /// Weaknesses of the link are logged, with the origin's `name`.
-    pub(crate) fn new(name: &str, login: &DatabaseLogin, limits: &OriginLimits) -> Result<SqlOrigin, OriginFileProblem> {
+    pub(crate) fn new(
+        name: &str,
+        login: &DatabaseLogin,
+        limits: &OriginLimits,
+    ) -> Result<SqlOrigin, OriginFileProblem> {
         let address = Arc::new(Address::parse(login, |warning| tracing::warn!(origin = name, "{warning}"))?);
         let pool = Pool::new(address.clone(), limits.connections, limits.timeout);
         Ok(SqlOrigin { address, pool, unusable_bulks: Mutex::default() })
@@ -186,7 +190,11 @@ impl SqlOrigin {
         self.pool.lend().await?.query(statement, request.deadline, sink).await
     }
 
-    async fn describe(&self, statement: &Statement<'_>, deadline: Instant) -> Result<Option<Vec<ResultColumn>>, LoadError> {
+    async fn describe(
+        &self,
+        statement: &Statement<'_>,
+        deadline: Instant,
+    ) -> Result<Option<Vec<ResultColumn>>, LoadError> {
         self.pool.lend().await?.describe(statement, deadline).await
     }
 

@@ -171,6 +171,10 @@ impl OriginStats {
         let wide: u64 = status.report.wide.values().map(|(count, _)| count).sum();
         let is_capturing = capture.is_some() && !origin.is_in_doubt();
         let lag_max_ms = capture.map_or(0, |capture| capture.lag_max().as_millis() as u64);
+        #[cfg(feature = "sql")]
+        let retained_bytes = capture.map_or(0, |capture| capture.log_settings.retained_bytes.load(Relaxed));
+        #[cfg(not(feature = "sql"))]
+        let retained_bytes = 0;
         let audit = &origin.counts.of_loads.audit;
         let is_recent = audit.last_difference.lock().is_some_and(|found| found.elapsed() < DIFFERENCE_SHOWN);
         self.counters.extend([
@@ -190,6 +194,7 @@ impl OriginStats {
             ("capture_lag_max_ms", "The lag beyond which reads load values again.", lag_max_ms),
             ("capture_unfollowed", "Rules and mappings that cannot be followed.", status.unfollowed().count() as u64),
             ("audit_alarm", "Whether the audit has found a difference in the last ten minutes.", u64::from(is_recent)),
+            ("capture_retained_bytes", "The log that PostgreSQL keeps for this node's slot.", retained_bytes),
         ]);
     }
 

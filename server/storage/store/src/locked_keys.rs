@@ -332,6 +332,11 @@ impl<'a> LockedKeys<'a> {
         }
     }
 
+    /// The tags of a key, also if it has a stale value or a negative entry.
+    pub fn tags_of_any_entry(&self, key: Key<'_>) -> Vec<Box<[u8]>> {
+        self.held.stripe(key.place.stripe()).tags_of(self.db, key.place)
+    }
+
     /// The entry of an expired key that may still be served stale. Counts neither a hit nor an access.
     pub fn stale_entry(&self, key: Key<'_>) -> Option<CacheEntry<'_>> {
         self.held.stripe(key.place.stripe()).stale(self.db, key, self.context).filter(|it| !it.cache_meta().is_absent())

@@ -28,7 +28,7 @@ fn music(product: DatabaseKind) -> Database {
 
 /// Each step has statements, and the keys that leave the cache with their new values. All other keys stay.
 #[track_caller]
-fn check_steps(shop: &Database, node: &mut TestClient, keys: &str, steps: &[(&str, &str)]) {
+pub(super) fn check_steps(shop: &Database, node: &mut TestClient, keys: &str, steps: &[(&str, &str)]) {
     // The keys of a rule are loaded by one query.
     node.text(&format!("MGET {keys}"));
     for (statements, expected) in steps {

@@ -1,4 +1,4 @@
-//! A cluster in front of a random schema, with random queries, transactions, migrations and faults.
+//! A cluster in front of a random schema, with random queries, rule fields, fills by clients, transactions, migrations and faults.
 //!
 //! * After each `CACHE.SYNC`, every key equals the database.
 //! * No statement of the application fails or waits because of the cache.
@@ -6,11 +6,12 @@
 //!
 //! Readers keep the cache full all the time. Each round changes the database, syncs, reads all keys at once, and only then
 //! asks the database, so that a late invalidation counts as stale. More reads through the other nodes follow, which find an
-//! old value that a slow load has stored. No TTL or audit can repair a key.
+//! old value that a slow load has stored. No audit can repair a key, and most rules have a TTL of a day.
 //!
 //! Each fault and each bulk change has a round, and calm rounds follow it. `LARDER_TEST_LONG=1` compares a million reads.
 //! `LARDER_TEST_REPLAY` repeats the choices of a run, though not its timing.
 
+mod pages;
 mod queries;
 mod schema;
 mod surroundings;
@@ -26,7 +27,7 @@ use larder_tests::cluster::{Cluster, ClusterClient};
 use larder_tests::concurrency::{TestLoad, TestPermit};
 use larder_tests::database::{Database, DatabaseKind, DatabaseSession, TextRow};
 use larder_tests::{poll, render, wait_long};
-use queries::{Key, Queries, rows_of};
+use queries::{Key, Queries, rows_of, value_of};
 use schema::{BulkChange, Schema};
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
@@ -41,6 +42,8 @@ const NODES: usize = 4;
 const READ_PACE: Duration = Duration::from_millis(5);
 /// The pause of a writer during a fault. Writes are rare then, since later ones would hide a lost invalidation.
 const WRITE_PACE: Duration = Duration::from_millis(100);
+/// How many keys clients load themselves in a calm round.
+const FILLS: usize = 24;
 /// How often a fault may be refused.
 const ATTEMPTS_MAX: usize = 5;
 /// How many more calm rounds may pass without a selective one.
@@ -63,7 +66,7 @@ enum Event {
     Change(BulkChange),
 }
 
-const EVENTS: [Event; 17] = [
+const EVENTS: [Event; 19] = [
     Event::Fault(Fault::RollingRestart),
     Event::Fault(Fault::KillPrimary),
     Event::Fault(Fault::KillReader),
@@ -80,6 +83,8 @@ const EVENTS: [Event; 17] = [
     Event::Change(BulkChange::ReplaceTable),
     Event::Change(BulkChange::ReplaceView),
     Event::Change(BulkChange::Identity),
+    Event::Change(BulkChange::RenameAndBack),
+    Event::Change(BulkChange::SwapSchemas),
     Event::Change(BulkChange::HugeTransaction),
 ];
 
@@ -138,6 +143,8 @@ struct Totals {
     reads: usize,
     /// How often the value of a key differed from that of the round before.
     changed_values: usize,
+    /// The values of clients that were accepted.
+    fills: usize,
     calm_reads: usize,
     /// The loads in calm rounds, also those for background readers.
     calm_loads: usize,
@@ -155,6 +162,8 @@ struct Trial<'a> {
     queries: &'a Queries,
     writers: [Writer; 2],
     clients: Clients,
+    /// Whether the background readers pause.
+    is_quiet: &'a AtomicBool,
     /// How often a round reads each key.
     passes: usize,
     /// The rows of each key at the last comparison.
@@ -230,7 +239,26 @@ impl Trial<'_> {
         (0..NODES).map(|node| stat(&mut self.cluster.client(node), "loads") as usize).sum()
     }
 
+    /// Takes the leases of some keys as a client's loader does, and reads their rows. Returns the commands that fill them.
+    fn begin_fills(&mut self) -> Vec<[String; 6]> {
+        let mut fills = Vec::new();
+        let keys = &self.queries.keys;
+        for key in (0..FILLS).map(|_| &keys[self.random.below(keys.len())]) {
+            let mut client = self.cluster.client(self.cluster.primary_of(&key.name));
+            let requests: [&[&str]; 4] =
+                [&["MULTI"], &["DEL", &key.name], &["CACHE.GET", &key.name, "LEASE", "60000"], &["EXEC"]];
+            let reply = render(client.connection().pipeline::<&str>(&requests).unwrap().last().unwrap());
+            let token = reply.split(r#""token", "#).nth(1).and_then(|rest| rest.split(',').next()).unwrap_or("0");
+            let value = value_of(&self.session.rows(&key.query));
+            fills.push(["CACHE.FILL", &key.name, token, &value, "EX", "86400"].map(str::to_owned));
+        }
+        fills
+    }
+
     fn calm_round(&mut self) {
+        // A reader's load would take the place of a fill.
+        self.is_quiet.store(self.random.percent(50), Relaxed);
+        let fills = self.begin_fills();
         let loads_before = self.loads();
         let changed_before = self.totals.changed_values;
         let count = 1 + self.random.below(2);
@@ -242,6 +270,13 @@ impl Trial<'_> {
                 migrate(&mut self.session, self.shop.product, &mut self.random);
             }
         });
+        if self.random.percent(70) {
+            self.clients.call("CACHE.SYNC succeeds before the fills", &[["CACHE.SYNC", "shop", "TIMEOUT", "4000"]]);
+        }
+        for fill in &fills {
+            self.totals.fills += usize::from(self.clients.attempt(&[fill.each_ref().map(String::as_str)]).is_ok());
+        }
+        self.is_quiet.store(false, Relaxed);
         self.compare("a calm round");
         let loads = self.loads() - loads_before;
         let keys = self.queries.keys.len();
@@ -324,7 +359,7 @@ impl Trial<'_> {
         }
         let totals = &self.totals;
         println!("no stale read of {} keys: {totals:?}", self.queries.keys.len());
-        assert!(totals.reads >= reads_min, "{totals:?}");
+        assert!(totals.reads >= reads_min && totals.fills > 0, "{totals:?}");
         assert!(totals.calm_loads < totals.calm_reads / 2, "most reads were misses: {totals:?}");
         assert!(totals.selective_rounds > 0, "each change made most keys load again: {totals:?}");
     }
@@ -387,12 +422,14 @@ fn inject(fault: Fault, cluster: &mut Cluster, shop: &mut Database, keys: &[Key]
 }
 
 /// Reads runs of neighbouring keys, so that loads race with commits and invalidations.
-fn keep_reading(mut clients: Clients, keys: &[Key], mut random: Random, is_over: &AtomicBool) {
+fn keep_reading(mut clients: Clients, keys: &[Key], mut random: Random, is_quiet: &AtomicBool, is_over: &AtomicBool) {
     while !is_over.load(Relaxed) {
         let some = keys.iter().cycle().skip(random.below(keys.len())).take(32);
         let gets: Vec<[&str; 2]> = some.map(|key| ["GET", key.name.as_str()]).collect();
         // Faults make reads fail, and these replies are not compared.
-        let _ = clients.attempt(&gets);
+        if !is_quiet.load(Relaxed) {
+            let _ = clients.attempt(&gets);
+        }
         thread::sleep(READ_PACE);
     }
 }
@@ -414,18 +451,20 @@ fn run(product: DatabaseKind) {
     let cluster = start_cluster(NODES, 1, &capturing_origins(&shop, &surroundings.prepare(&shop), &sections));
     let passes = reads_min.div_ceil(EVENTS.len() * (calm_rounds + 1) * queries.keys.len()).max(NODES);
     let is_over = AtomicBool::new(false);
+    let is_quiet = &AtomicBool::new(false);
     thread::scope(|scope| {
         let (is_over, queries) = (&is_over, &queries);
         let _stop = StopOnDrop(is_over);
         for _ in 0..2 {
             let clients = Clients::new(&cluster);
             let choices = Random::new(random.next());
-            scope.spawn(move || keep_reading(clients, &queries.keys, choices, is_over));
+            scope.spawn(move || keep_reading(clients, &queries.keys, choices, is_quiet, is_over));
         }
         let mut trial = Trial {
             seed,
             random,
             clients: Clients::new(&cluster),
+            is_quiet,
             cluster,
             shop,
             session,

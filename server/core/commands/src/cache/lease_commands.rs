@@ -253,7 +253,7 @@ fn fill(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
              is invalid; call CACHE.GET again"
         )));
     };
-    if cx.engine.recent_invalidations.may_be_invalid(lease, key.bytes, &options.tags) {
+    if read::is_invalidated_since(cx, key, lease, &options.tags) {
         // Release the lease, so that other clients no longer wait for this one.
         renew_lease(cx, key, lease, 0);
         return Err(ErrorReply::owned(format!(

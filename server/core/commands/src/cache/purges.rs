@@ -38,7 +38,7 @@ pub(super) fn apply(cx: &mut Ctx<'_>, key: Key<'_>, tags: &[&[u8]]) -> Option<u6
         miss.outdate(now_ms);
     }
     let token = cx.store.open_miss(key).and_then(|miss| miss.oldest_token(now_ms)).or(held)?;
-    if !cx.engine.recent_invalidations.may_be_invalid(token, key.bytes, tags) {
+    if !super::read::is_invalidated_since(cx, key, token, tags) {
         return Some(token);
     }
     end_lease(cx, key);

@@ -424,7 +424,16 @@ pub fn request_load(cx: &mut Ctx<'_>, key: Key<'_>, exists: bool, load_ms_max: O
 /// Whether a token is that of the key's lease, and nothing has invalidated the value since it was granted.
 pub fn may_fill(cx: &Ctx<'_>, key: Key<'_>, token: u64) -> bool {
     cx.engine.key_watchers.is_lease(key.place.stripe(), cx.store.db(), key.bytes, token)
-        && !cx.engine.recent_invalidations.may_be_invalid(token, key.bytes, &[])
+        && !is_invalidated_since(cx, key, token, &[])
+}
+
+/// Whether an invalidation since a lease was granted covers a value with these tags, or with those that capture will add.
+pub(super) fn is_invalidated_since(cx: &Ctx<'_>, key: Key<'_>, token: u64, tags: &[&[u8]]) -> bool {
+    let recent = &cx.engine.recent_invalidations;
+    let added = cx.engine.features.loader.as_ref().map(|loader| loader.tags_of_written(cx.session.db, key.bytes));
+    let added: Vec<&[u8]> = added.iter().flatten().map(String::as_bytes).collect();
+    recent.may_be_invalid(token, key.bytes, tags)
+        || !added.is_empty() && recent.may_be_invalid(token, key.bytes, &added)
 }
 
 /// Reports a failed load to the circuit breaker.

@@ -53,6 +53,9 @@ pub trait Loader: Send + Sync {
     /// Follows a write that has changed a key, in its database. What this records is in one transaction with the write.
     fn written(&self, commit: &mut Commit<'_, '_>, write: &Write<'_>);
 
+    /// The tags that [`Loader::written`] gives to a value of a client.
+    fn tags_of_written(&self, db: usize, key: &[u8]) -> Vec<String>;
+
     /// Notes that a client has given tags to a key.
     fn tagged(&self, cx: &mut Ctx<'_>, key: Key<'_>, tags: &[&[u8]]);
 

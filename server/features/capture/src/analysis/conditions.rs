@@ -44,9 +44,16 @@ impl Analyzer<'_> {
             is_loose |= traits.has_loose_operator;
             has_case |= traits.has_case;
         }
+        // As a whole, a condition with `OR` is still a filter.
+        if is_loose {
+            self.add_filter(condition, scope, filtered);
+        }
         let filtered = if is_loose { 0..0 } else { filtered.clone() };
         let mut equalities = Vec::new();
         for conjunct in conjuncts {
+            if !matches!(conjunct, Expr::Nested(_)) {
+                self.add_filter(conjunct, scope, &filtered);
+            }
             match conjunct {
                 Expr::Nested(inner) => equalities.extend(self.condition(inner, scope, &filtered)),
                 Expr::BinaryOp { left, op: BinaryOperator::Eq, right } => {

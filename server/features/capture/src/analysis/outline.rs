@@ -6,7 +6,7 @@
 
 use super::conditions::placeholder;
 use super::scope::Scope;
-use super::{Analyzer, only_query};
+use super::{Analyzer, QueryRole, only_query};
 use crate::catalog::{Catalog, Dialect};
 use crate::query_outline::{QueryOutline, TableMention};
 use sqlparser::ast::{Expr, FunctionArguments, ObjectName, Select, TableFactor, Value};
@@ -43,7 +43,7 @@ pub fn outline_query(sql: &str) -> QueryOutline {
         return QueryOutline::default();
     }
     let catalog = Catalog::default();
-    let mut analyzer = Analyzer::new(Dialect::Postgres, &catalog, &[], false);
+    let mut analyzer = Analyzer::new(Dialect::Postgres, &catalog, &[], QueryRole::Single);
     // Whether `\'` ends a string depends on `standard_conforming_strings`.
     if !sql.contains("\\'")
         && let Ok(tokens) = Tokenizer::new(&PostgreSqlDialect {}, sql).tokenize_with_location()

@@ -128,17 +128,7 @@ impl Analyzer<'_> {
 
     /// `query` has the `ORDER BY`, if this is its whole body.
     fn select(&mut self, select: &Select, query: Option<&Query>, outer: &Scope<'_>) -> Fields {
-        let has_foreign_clause = select.top.is_some()
-            || select.into.is_some()
-            || select.exclude.is_some()
-            || select.prewhere.is_some()
-            || select.qualify.is_some()
-            || !select.lateral_views.is_empty()
-            || !select.connect_by.is_empty()
-            || !select.cluster_by.is_empty()
-            || !select.distribute_by.is_empty()
-            || !select.sort_by.is_empty();
-        if has_foreign_clause {
+        if has_foreign_clause(select) {
             self.doubt("it has a clause that is not understood".to_owned());
         }
         let mut sources = Vec::new();
@@ -168,6 +158,14 @@ impl Analyzer<'_> {
             &Scope::inside(&scope, &[Source { columns: Fields::unknown(), ..Source::default() }]),
         );
         self.found.is_complex |= select.having.is_some();
+
+        if self.depth == 1
+            && !self.has_bulk
+            && !has_window
+            && let Some(query) = query
+        {
+            self.add_page(select, query, &scope, self.aggregates > aggregates_before);
+        }
 
         // The nodes whose conditions can be applied before the rows are grouped. `None` if they are not grouped.
         // PostgreSQL allows no plain column beside an aggregate without `GROUP BY`.
@@ -256,4 +254,18 @@ impl Analyzer<'_> {
         outputs.push(Output { field: Field { name, ..Field::default() }, is_own: false });
         self.walk(expr, scope).has_window
     }
+}
+
+/// Whether it has a clause that neither PostgreSQL nor MySQL has in a query.
+fn has_foreign_clause(select: &Select) -> bool {
+    select.top.is_some()
+        || select.into.is_some()
+        || select.exclude.is_some()
+        || select.prewhere.is_some()
+        || select.qualify.is_some()
+        || !select.lateral_views.is_empty()
+        || !select.connect_by.is_empty()
+        || !select.cluster_by.is_empty()
+        || !select.distribute_by.is_empty()
+        || !select.sort_by.is_empty()
 }

@@ -61,6 +61,8 @@ pub(super) struct Source {
     pub(super) columns: Fields,
     /// The occurrences of tables in it.
     pub(super) reads: Range<usize>,
+    /// Whether one of the joins so far may replace its row by NULLs.
+    pub(super) is_nullable: bool,
 }
 
 /// One level of names. Inner levels hide outer ones.

@@ -50,6 +50,9 @@ impl Analyzer<'_> {
                 JoinConstraint::Natural => self.join_naturally(joined, middle, filtered),
                 JoinConstraint::None => {}
             }
+            for (at, source) in joined.iter_mut().enumerate() {
+                source.is_nullable |= if at < middle { !filtered.right } else { !filtered.left };
+            }
             if let JoinConstraint::UsingAlias(_, alias) = constraint {
                 sources.push(Source { name: Some(self.name(alias)), columns: Fields::unknown(), ..Source::default() });
             }
@@ -153,7 +156,9 @@ impl Analyzer<'_> {
                 if alias.is_none() {
                     return;
                 }
-                (Source { columns: all_fields(&sources.split_off(first)), ..Source::default() }, alias)
+                let inner = sources.split_off(first);
+                let is_nullable = inner.iter().any(|source| source.is_nullable);
+                (Source { columns: all_fields(&inner), is_nullable, ..Source::default() }, alias)
             }
             _ => {
                 self.doubt("its FROM has an item that is not understood".to_owned());
@@ -246,6 +251,7 @@ impl Analyzer<'_> {
             RelationKind::View(sql) => {
                 self.found.views.insert(name.clone());
                 self.open_views += 1;
+                self.has_backslash |= sql.contains('\\');
                 let columns = match parse(self.dialect, sql) {
                     Ok(query) => self.query(&query, &Scope::default()),
                     Err(error) => {

@@ -3,13 +3,17 @@
 
 use super::value_sets::{self, ValueSet};
 use crate::analysis::{
-    Analysis, Binding, CaseCalls, TableRead, analyze, analyze_relation, find_relation, is_same_in_any_case,
+    Analysis, Binding, CaseCalls, QueryRole, TableRead, analyze, analyze_relation, find_relation, is_same_in_any_case,
 };
 use crate::catalog::{Catalog, Column, Dialect, ForeignKey, Relation, RelationKind, Spelling, TableName, words};
 use crate::comparison::always_narrows;
 use crate::dependent::{Dependent, Mapping, PartKind, Query};
+use crate::page::Page;
 use crate::problem::Problem;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// About how many rows a key has room for among its tags.
+pub(super) const RECORDED_ROWS: u64 = 50;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Dependencies {
@@ -38,6 +42,8 @@ pub(super) struct Dependencies {
     pub(super) calls: BTreeSet<String>,
     /// Whether the removal of a row may bring a key into being.
     pub(super) is_complex: bool,
+    /// Whether a value may come from many rows of a table, as a list or a count does.
+    pub(super) has_many_rows: bool,
     pub(super) problem: Option<Problem>,
 }
 
@@ -99,6 +105,15 @@ impl Dependencies {
         family.filter(move |(_, it)| it.children.is_empty() && it.columns.iter().any(is_lacking)).map(|(name, _)| name)
     }
 
+    /// Whether only the old values of an occurrence's rows would narrow its changes well.
+    pub(super) fn needs_old_rows(&self, dialect: Dialect, read: &TableRead) -> bool {
+        let is_short =
+            |page: &Page| page.order[0].has_rank(dialect) && page.rows.is_some_and(|rows| rows <= RECORDED_ROWS);
+        let has_few_rows = read.page.as_deref().map_or(!self.has_many_rows, is_short);
+        self.tables_lacking_old_values(read).next().is_some()
+            && !(has_few_rows && ValueSet::of_rows(self, read).is_some())
+    }
+
     /// The columns of tables that are read, and all those of views.
     pub(super) fn read_columns(&self) -> impl Iterator<Item = &Column> {
         let of_tables = self.reads.iter().flat_map(|read| {
@@ -139,10 +154,13 @@ impl Dependencies {
         self.part_kinds = query.parts.iter().map(|(_, kind)| *kind).collect();
         self.names.extend(query.tables.iter().flat_map(|text| spellings_of(text)));
         let mut unknown = BTreeSet::new();
-        for (sql, is_bulk) in [(Some(&query.sql), false), (query.bulk.as_ref(), true)] {
+        self.has_many_rows = query.is_list;
+        let role = if query.bulk.is_some() { QueryRole::Single } else { QueryRole::Alone };
+        for (sql, role) in [(Some(&query.sql), role), (query.bulk.as_ref(), QueryRole::Bulk)] {
             if let Some(sql) = sql {
                 self.names.extend(words(sql));
-                let mut analysis = analyze(dialect, catalog, sql, &self.part_kinds, is_bulk);
+                let mut analysis = analyze(dialect, catalog, sql, &self.part_kinds, role);
+                self.has_many_rows |= analysis.has_aggregate || analysis.is_complex;
                 unknown.append(&mut analysis.unknown);
                 self.is_complex |= analysis.is_complex || analysis.reads.len() > 1;
                 self.add_analysis(catalog, analysis);

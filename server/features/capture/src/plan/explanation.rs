@@ -1,6 +1,6 @@
 //! Says in sentences what a dependent depends on.
 
-use super::dependencies::Dependencies;
+use super::dependencies::{Dependencies, RECORDED_ROWS};
 use super::value_sets::ValueSet;
 use crate::analysis::{Binding, TableRead};
 use crate::catalog::{Dialect, Equality, RelationKind};
@@ -12,7 +12,13 @@ pub(super) fn explain(dialect: Dialect, of: &Dependencies) -> Vec<String> {
     let mut lines = Vec::new();
     for read in &of.reads {
         lines.push(rows(of, read));
-        if ValueSet::of_rows(of, read).is_some() {
+        if let Some(page) = &read.page {
+            let order: Vec<&str> = page.order.iter().map(|column| column.name.as_str()).collect();
+            let order = order.join(", ");
+            lines.push(format!(
+                "Of those, only the first rows by {order} count, up to the end of the list. Each load records them."
+            ));
+        } else if ValueSet::of_rows(of, read).is_some() {
             lines.push(format!("Each load records its rows of {}, since the log lacks their old values.", read.table));
         }
     }
@@ -61,14 +67,13 @@ fn rows(of: &Dependencies, read: &TableRead) -> String {
         let part = format!("{{{}}}", of.part_names[*part]);
         format!("{} = {}", call(calls.of_column, column.clone()), call(calls.of_part, part))
     };
-    let conditions: Vec<String> = read.bindings.iter().map(condition).collect();
-    let rows = if !conditions.is_empty() {
-        format!("the rows of {table} where {}", conditions.join(" and "))
-    } else if let Some(join) = &read.join {
-        format!(
-            "the rows of {table} where {} = {}.{}, which each load records",
-            join.column, join.source.table, join.source_column
-        )
+    let joined = read.join.iter().map(|join| format!("{} = {}.{}", join.column, join.source.table, join.source_column));
+    let mut conditions: Vec<String> = joined.chain(read.bindings.iter().map(condition)).collect();
+    let is_narrowed = !conditions.is_empty() || read.page.is_some();
+    conditions.extend(read.filters.iter().map(|filter| with_part_names(of, &filter.sql(&str::to_owned))));
+    let rows = if is_narrowed && !conditions.is_empty() {
+        let recorded = if read.join.is_some() { ", which each load records" } else { "" };
+        format!("the rows of {table} where {}{recorded}", conditions.join(" and "))
     } else if of.declared.contains(table) {
         format!("the whole table {table}, because of `tables`")
     } else {
@@ -82,6 +87,12 @@ fn rows(of: &Dependencies, read: &TableRead) -> String {
             format!("Depends on {rows}. Updates count if they change {}.", names.join(", "))
         }
     }
+}
+
+/// Replaces the number of each part, which is between two zero bytes.
+fn with_part_names(of: &Dependencies, sql: &str) -> String {
+    let names = of.part_names.iter().enumerate();
+    names.fold(sql.to_owned(), |sql, (at, name)| sql.replace(&format!("\0{}\0", at + 1), &format!("{{{name}}}")))
 }
 
 /// What makes a change affect more keys than it has to.
@@ -111,15 +122,17 @@ fn advise_on_read(dialect: Dialect, of: &Dependencies, read: &TableRead) -> Vec<
             ));
         }
     }
-    if of.tables_lacking_old_values(read).next().is_some() && ValueSet::of_rows(of, read).is_none() {
+    if of.needs_old_rows(dialect, read) {
         let remedy = match dialect {
             Dialect::Mysql => "SET GLOBAL binlog_row_image = FULL",
             // Whether a statement is safe depends on the table's publications.
-            _ => "see the advice of `larder origins check`",
+            _ => "give it REPLICA IDENTITY FULL, as `larder origins check` prints it",
         };
-        lines.push(format!(
-            "The log lacks old values of {table}, so its updates and deletions affect more keys. To change that: {remedy}."
-        ));
+        let mut effect = "its updates and deletions affect more keys".to_owned();
+        if ValueSet::of_rows(of, read).is_some() {
+            effect.push_str(&format!(", among them all that have more than about {RECORDED_ROWS} of its rows"));
+        }
+        lines.push(format!("The log lacks old values of {table}, so {effect}. To change that: {remedy}."));
     }
     lines
 }

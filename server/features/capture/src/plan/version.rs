@@ -72,7 +72,7 @@ fn equality(equality: Equality) -> String {
     })
 }
 
-fn table_read(TableRead { table: name, columns, bindings, join, is_private }: &TableRead) -> String {
+fn table_read(TableRead { table: name, columns, bindings, join, is_private, .. }: &TableRead) -> String {
     let join = join.as_ref().map(|join| {
         let fields = [
             ("column", string_literal(&join.column)),
@@ -109,7 +109,13 @@ fn value_set(values: &ValueSet) -> String {
         ("column", string_literal(&values.column)),
         ("equality", equality(values.equality)),
     ];
-    record("ValueSet", &fields)
+    let mut text = record("ValueSet", &fields);
+    // Filters and pages change the tags only through the rows of a set.
+    for read in std::iter::successors(Some(&values.rows), |read| Some(&read.join.as_ref()?.source)) {
+        text.extend(read.filters.iter().map(|filter| filter.sql(&|name| string_literal(name))));
+        text.extend(read.page.iter().map(|page| string_literal(&page.last_row)));
+    }
+    text
 }
 
 fn foreign_key(ForeignKey { parent, parent_columns, on_delete, on_update }: &ForeignKey) -> String {

@@ -6,7 +6,10 @@ use crate::analysis::{Binding, TableRead};
 use crate::catalog::{Column, Dialect, Equality, ForeignKey, Relation, RelationKind, Spelling, TableName};
 use crate::comparison::{Equals, Spellings, equals, select};
 use crate::dependent::{Affected, PartKind};
-use crate::read_set::tags_of_change;
+use crate::exemption::{Exemption, PageExemption};
+use crate::filter::Filter;
+use crate::page::SortColumn;
+use crate::read_set::{UNRECORDED_TAG, tags_of_change};
 use crate::row_change::{Cell, RowChange};
 use std::collections::HashMap;
 
@@ -31,7 +34,7 @@ pub(crate) struct Watch {
 
 #[derive(Clone, Debug)]
 enum Reaction {
-    Compare(Comparison),
+    Compare(Box<Comparison>),
     /// Names the key whose parts are the texts of these columns.
     Spell(Vec<usize>),
     /// Selects all keys, since unknown rows of another table change as well.
@@ -50,6 +53,11 @@ struct Comparison {
     join: Option<SetColumn>,
     /// What stands in for old values that the log lacks.
     id: Option<SetColumn>,
+    filters: Vec<Filter>,
+    /// The set with the edge of a page, and the first column of its order.
+    edge: Option<(SetColumn, SortColumn)>,
+    /// The columns that say whether a row matters.
+    deciding: Vec<usize>,
     is_complex: bool,
 }
 
@@ -103,10 +111,12 @@ fn watch_read(dependent: usize, dependencies: &Dependencies, read: &TableRead, r
     let join =
         ValueSet::of_join(read).zip(read.join.as_ref()).and_then(|(values, join)| set_column(&values, &join.column));
     let id = ValueSet::of_rows(dependencies, read).and_then(|values| set_column(&values, &values.column));
+    let edge = ValueSet::of_edge(read).and_then(|values| set_column(&values, &values.column));
+    let deciding: Vec<usize> = read.deciding_columns().map(|name| place(relation, name)).collect::<Option<_>>()?;
     let columns = match &read.columns {
         Some(names) => {
-            let names = names.iter().chain(read.narrowing_columns());
-            let mut places = names.map(|name| place(relation, name)).collect::<Option<Vec<usize>>>()?;
+            let mut places = names.iter().map(|name| place(relation, name)).collect::<Option<Vec<usize>>>()?;
+            places.extend(&deciding);
             // A key has to learn the new id of its row.
             places.extend(id.map(|id| id.column));
             Some(places)
@@ -116,8 +126,16 @@ fn watch_read(dependent: usize, dependencies: &Dependencies, read: &TableRead, r
     let reaction = if dependencies.is_mapping {
         Reaction::Spell(bindings.into_iter().map(|(_, column)| column).collect())
     } else {
-        let kinds = dependencies.part_kinds.clone();
-        Reaction::Compare(Comparison { kinds, bindings, join, id, is_complex: dependencies.is_complex })
+        Reaction::Compare(Box::new(Comparison {
+            kinds: dependencies.part_kinds.clone(),
+            bindings,
+            join,
+            id,
+            filters: read.filters.clone(),
+            edge: edge.zip(read.page.as_ref().map(|page| page.order[0].clone())),
+            deciding,
+            is_complex: dependencies.is_complex,
+        }))
     };
     Some(Watch { dependent, columns, reaction })
 }
@@ -200,7 +218,7 @@ impl Watch {
         let images = [Image::New, Image::Old].into_iter().filter(|image| row.cells(*image).is_some());
         match &self.reaction {
             Reaction::Compare(comparison) => {
-                let has_moved = !has_new || comparison.columns().any(|column| row.may_differ(column));
+                let has_moved = !has_new || comparison.deciding.iter().any(|column| row.may_differ(*column));
                 for image in images.filter(|image| *image == Image::New || has_moved) {
                     comparison.select(dialect, row, image, image == Image::Old || !has_moved, out);
                 }
@@ -227,19 +245,55 @@ impl SetColumn {
 }
 
 impl Comparison {
-    fn columns(&self) -> impl Iterator<Item = usize> {
-        self.bindings.iter().map(|(_, column)| *column).chain(self.join.map(|join| join.column))
-    }
-
-    /// Appends the keys of one image of a row. `is_recorded` says that these keys had the row before, and so have its id.
+    /// Appends the keys of one image of a row. `is_recorded` says that the keys which it matters to had the row before, and so
+    /// have its id.
     fn select(&self, dialect: Dialect, row: &Row<'_>, image: Image, is_recorded: bool, out: &mut Vec<Affected>) {
-        let needs_id = is_recorded && self.columns().any(|column| row.cell(image, column).is_none());
-        let by_id = self.id.filter(|_| needs_id).and_then(|id| id.tags(row, Image::Old));
-        if let Some(tags) = by_id.or_else(|| self.join?.tags(row, image)) {
+        let cell_of = |name: &str| {
+            let at = row.columns.iter().position(|column| column.name == name)?;
+            Some((&row.columns[at], row.cell(image, at)?))
+        };
+        if !self.filters.iter().all(|filter| filter.may_hold(dialect, &cell_of)) {
+            return;
+        }
+        let is_unknown = |column: usize| row.cell(image, column).is_none();
+        let needs_id = match self.join {
+            Some(join) => is_unknown(join.column),
+            None => self.bindings.iter().any(|(_, column)| is_unknown(*column)),
+        };
+        let has_use_for_id = is_recorded && (needs_id || self.edge.is_some());
+        let id_tags = if has_use_for_id { self.id.and_then(|id| id.tags(row, Image::Old)) } else { None };
+        if needs_id && let Some(tags) = id_tags {
+            return out.extend(tags.into_iter().map(Affected::Tag));
+        }
+        let first = out.len();
+        if let Some(tags) = self.join.and_then(|join| join.tags(row, image)) {
             out.extend(tags.into_iter().map(Affected::Tag));
         } else if let Some(parts) = self.spellings(dialect, row, image) {
             select(&self.kinds, &parts, image == Image::New || self.is_complex, out);
         }
+        let Some(exemption) = self.exemption(dialect, row, image, id_tags) else { return };
+        for selection in out[first..].iter_mut().filter(|selection| **selection != Affected::All) {
+            *selection = Affected::Unless(Box::new(selection.clone()), Exemption::Page(exemption.clone()));
+        }
+    }
+
+    /// Which pages an image is not in: those without its `id_tags`, if it has any, or else those that end before it.
+    fn exemption(
+        &self,
+        dialect: Dialect,
+        row: &Row<'_>,
+        image: Image,
+        id_tags: Option<Vec<String>>,
+    ) -> Option<PageExemption> {
+        let (edge, order) = self.edge.as_ref()?;
+        let (edge_min, edge_max) = match (&id_tags, row.cell(image, edge.column)) {
+            (Some(_), _) => (i128::MIN, i128::MAX),
+            (None, Some(Cell::Value(value))) => order.edges_before(dialect, value)?,
+            (None, _) => return None,
+        };
+        // A client may have replaced the value, and left its tags.
+        let row_tags = id_tags.into_iter().flatten().chain([UNRECORDED_TAG.to_owned()]).collect();
+        Some(PageExemption { set: edge.set, edge_min, edge_max, row_tags })
     }
 
     /// What a row tells about each part. `None` if it is equal to no key.

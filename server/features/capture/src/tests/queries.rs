@@ -1,13 +1,13 @@
 //! What queries depend on.
 
 use super::{catalog, name, plan_of, query, relation};
-use crate::analysis::{TableRead, analyze};
+use crate::analysis::{QueryRole, TableRead, analyze};
 use crate::{Dialect, PartKind, Problem, Query, RelationKind, check_query};
 
 /// Each occurrence, as `table(column=part)` or as `table[columns that are read]`, in alphabetical order. `?` is a
 /// doubt.
 fn summary(dialect: Dialect, sql: &str, describe: fn(&TableRead) -> String) -> String {
-    let found = analyze(dialect, &catalog(), sql, &[PartKind::Text; 2], false);
+    let found = analyze(dialect, &catalog(), sql, &[PartKind::Text; 2], QueryRole::Alone);
     let mut reads: Vec<String> = found.reads.iter().map(describe).collect();
     reads.sort();
     reads.extend(found.doubts.first().map(|_| "?".to_owned()));

@@ -3,8 +3,8 @@
 use super::{catalog, change, effects_of, is_selected, name, plan_of, query, relation};
 use crate::PartKind::{Integer, Text, Uuid};
 use crate::{
-    Affected, Catalog, Definition, Dependent, Dialect, Effects, ForeignKey, Mapping, Plan, Query, Relation,
-    RelationKind, TableCounts, part_tags, words,
+    Affected, Catalog, Cell, Definition, Dependent, Dialect, Effects, ForeignKey, Mapping, Plan, Query, Relation,
+    RelationKind, part_tags, words,
 };
 
 const UUID: &str = "123e4567-e89b-12d3-a456-426614174000";
@@ -15,6 +15,7 @@ fn summary(effects: Effects) -> String {
         Affected::Key { parts, may_be_new } => format!("{}{}", parts.join(":"), if may_be_new { "+" } else { "" }),
         Affected::Tag(tag) => format!("<{tag}>"),
         Affected::All => "all".to_owned(),
+        Affected::Unless(..) => "some".to_owned(),
     };
     effects.into_affected().into_iter().map(describe).collect::<Vec<_>>().join(" ")
 }
@@ -229,16 +230,36 @@ fn a_version_follows_only_the_columns_and_definitions_that_are_used() {
 }
 
 #[test]
-fn many_rows_collapse_only_their_own_dependent() {
+fn many_rows_become_digests_and_then_collapse_only_their_own_dependent() {
     let catalog = catalog();
-    let dependents =
-        ["t", "u"].map(|it| Dependent::Query(query(&format!("SELECT 1 FROM {it} WHERE id = $1"), &[Integer])));
+    let mut dependents =
+        ["t", "u"].map(|it| Dependent::Query(query(&format!("SELECT 1 FROM {it} WHERE id = $1"), &[Integer]))).to_vec();
+    dependents.push(Dependent::Mapping(Mapping {
+        table: "t".to_owned(),
+        placeholders: vec!["id".to_owned()],
+        ..Mapping::default()
+    }));
     let plan = Plan::new(Dialect::Postgres, &catalog, &dependents);
     let mut effects = effects_of(&plan, &change(&catalog, "u", "1,2,3", ""));
-    for id in 0..40_000 {
-        effects.merge(effects_of(&plan, &change(&catalog, "t", "", &format!("{id},0,0"))));
-        assert!(effects.bytes() <= 5 << 20);
-    }
-    assert_eq!(effects.counts()[&name("t")], TableCounts { rows: 40_000, invalidations: 40_000 });
-    assert_eq!(summary(effects), "all 1");
+    let mut row = change(&catalog, "t", "", "0,0,0");
+    let mut insert = |effects: &mut Effects, ids: std::ops::Range<usize>| {
+        for id in ids {
+            row.new.as_mut().unwrap()[0] = Cell::Value(id.to_string().into());
+            effects.add_row(&plan, &row);
+            assert!(effects.bytes() <= 9 << 20);
+        }
+    };
+    let mut later = Effects::default();
+    insert(&mut effects, 0..1000);
+    insert(&mut later, 1000..40_000);
+    effects.merge(later);
+    assert_eq!(effects.counts()[&name("t")].rows, 40_000);
+    assert!(effects.wide_causes().keys().eq(&[2]));
+    let mut affected = effects.clone().into_affected();
+    affected.retain(|(dependent, _)| *dependent == 0);
+    let selected =
+        |ids: std::ops::Range<usize>| ids.filter(|id| is_selected(&affected, &[(Integer, &id.to_string())])).count();
+    assert_eq!([selected(900..1100), selected(39_900..40_000), selected(40_000..41_000)], [200, 100, 0]);
+    insert(&mut effects, 40_000..1_100_000);
+    assert_eq!(summary(effects), "all all 1");
 }

@@ -5,7 +5,10 @@
 
 use larder_base::key_shape::Hole;
 use larder_cluster::codec::{ByteReader, ByteWriter, DecodeError};
-use larder_origin::{CaptureReport, Change, DependentReport, Equality, FeedBatch, LogPlace, LogSpan, ReadSetQuery};
+use larder_origin::{
+    CaptureReport, Change, DependentReport, Equality, Exemption, FeedBatch, LogPlace, LogSpan, ReadSetQuery,
+};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -17,6 +20,10 @@ pub enum FeedVersion {
 
 /// The holes of a mapping travel as a further dependent. This follows its id.
 const HOLES_SUFFIX: &str = "/holes";
+
+/// An exemption travels before its change, as the invalidation of a tag that begins with this. No key has such a tag, so
+/// earlier versions just apply the change.
+const EXEMPTION_START: &str = "\0unless\t";
 
 /// A message takes no further batch beyond this size.
 const MESSAGE_BYTES_USUAL: usize = 256 << 10;
@@ -78,7 +85,16 @@ pub fn decode_batches(message: &[u8]) -> Result<Vec<Arc<FeedBatch>>, DecodeError
 fn write_batch(out: &mut ByteWriter, batch: &FeedBatch) {
     let FeedBatch { session, number, definition, changes, synced, lag_ms, problem, report, .. } = batch;
     out.number(*session).number(*number).number(*definition).number(*synced).number(*lag_ms);
-    out.list(changes.iter(), |out, (db, change)| {
+    let mut plain = Vec::with_capacity(changes.len());
+    for (db, change) in changes {
+        let (change, exemption) = change.split();
+        plain.extend(
+            exemption.map(|it| (db, Cow::Owned(Change::InvalidateTag(format!("{EXEMPTION_START}{}", it.to_text()))))),
+        );
+        plain.push((db, Cow::Borrowed(change)));
+    }
+    out.list(plain.into_iter(), |out, (db, change)| {
+        let change: &Change = &change;
         // Earlier versions cut the shape of keys down to a prefix, but not that of tags. Later ones narrow a prefix again.
         let name = match change {
             Change::InvalidateTagPrefix(shape) => shape.split('*').next().unwrap_or_default(),
@@ -100,11 +116,29 @@ fn read_batch(input: &mut ByteReader<'_>) -> Result<FeedBatch, DecodeError> {
         definition: input.number()?,
         synced: input.number()?,
         lag_ms: input.number()?,
-        changes: input.list(ITEMS_MAX, read_change)?,
+        changes: with_exemptions(input.list(ITEMS_MAX, read_change)?),
         problem: read_problem(input)?,
         report: if input.flag()? { Some(read_report(input)?) } else { None },
         ..FeedBatch::default()
     })
+}
+
+/// Joins each exemption with the change behind it.
+fn with_exemptions(plain: Vec<(usize, Change)>) -> Vec<(usize, Change)> {
+    let mut changes = Vec::with_capacity(plain.len());
+    let mut exemption = None;
+    for (db, change) in plain {
+        if let Change::InvalidateTag(tag) = &change
+            && let Some(text) = tag.strip_prefix(EXEMPTION_START)
+        {
+            exemption = Exemption::of_text(text);
+        } else if let Some(exemption) = exemption.take() {
+            changes.push((db, Change::Unless(Box::new(change), Arc::new(exemption))));
+        } else {
+            changes.push((db, change));
+        }
+    }
+    changes
 }
 
 /// Writes what the first version lacks.
@@ -172,6 +206,7 @@ fn kind_of(change: &Change) -> u8 {
         Change::InvalidateTagPrefix(_) => 6,
         Change::Admit(_) => 7,
         Change::AdmitPrefix(_) => 8,
+        Change::Unless(inner, _) => kind_of(inner),
     }
 }
 
@@ -313,6 +348,20 @@ mod tests {
     fn batches_arrive_as_they_were_sent() {
         assert_eq!(decode_batches(&encode(&batches())), Ok(batches()));
         assert_eq!(decode_batches(&encode(&[])), Ok(Vec::new()));
+    }
+
+    #[test]
+    fn an_exemption_arrives_with_its_change_and_an_unknown_one_is_ignored() {
+        let change = Change::Invalidate("list:1".to_owned());
+        let cross =
+            |changes| decode_batches(&encode(&[Arc::new(FeedBatch { changes, ..FeedBatch::default() })])).unwrap();
+        for text in ["page\t2\t-5\t7\tj0=1\t~", "unlisted\t3\tfffffff0"] {
+            let exemption = Arc::new(Exemption::of_text(text).unwrap());
+            let changes = vec![(1, Change::Unless(Box::new(change.clone()), exemption)), (1, change.clone())];
+            assert_eq!(cross(changes.clone())[0].changes, changes);
+        }
+        let later = Change::InvalidateTag(format!("{EXEMPTION_START}later"));
+        assert_eq!(cross(vec![(0, later), (0, change.clone())])[0].changes, [(0, change)]);
     }
 
     #[test]

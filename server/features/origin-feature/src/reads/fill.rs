@@ -5,6 +5,7 @@ use larder_base::cache_meta::CacheMeta;
 use larder_commands::cache::{ExpirySpec, WrittenValue, retention_of};
 use larder_commands::string::{ExpiryOption, SetMode};
 use larder_operations::key_events::EmitEvents;
+use larder_origin::Origin;
 use larder_rules::{LoadLease, lease};
 use larder_store::WriteTime;
 use larder_types::hash::ExpiryUpdate;
@@ -88,8 +89,21 @@ fn store(cx: &mut Ctx<'_>, key: Key<'_>, load: &OriginLoad, Loaded { value, life
     if grace_ms > meta.grace_ms() || lifetime.stale_while_revalidate.is_some() && lifetime.stale_if_error.is_some() {
         cx.store.set_cache_meta(key, CacheMeta::new(grace_ms, meta.cost_ms()));
     }
+    keep_for_outage(cx, key, &source.origin);
     cache::add_tags(cx, key, &load.tags());
     ttl_ms > POLLED_KEEP_MS
+}
+
+/// Keeps a value after its TTL for as long as it may have to stand in for failed loads.
+pub fn keep_for_outage(cx: &mut Ctx<'_>, key: Key<'_>, origin: &Origin) {
+    let time_ms = millis(origin.time_to_keep());
+    let entry = cx.store.entry(key).or_else(|| cx.store.stale_entry(key));
+    if let Some(meta) =
+        entry.map(CacheEntry::cache_meta).filter(|meta| meta.grace_ms() < time_ms && !meta.is_negative())
+    {
+        // A grace period is rounded down by up to a 32nd.
+        cx.store.set_cache_meta(key, CacheMeta::new(time_ms + time_ms / 16, meta.cost_ms()));
+    }
 }
 
 /// Removes an entry, so that it is not served stale either.

@@ -5,6 +5,7 @@ use crate::host::TTL_IN_DOUBT;
 use crate::in_flight;
 use larder_engine::session::JoinedLoads;
 use larder_rules::{Rule, StatedTimes};
+use std::time::Duration;
 
 pub(super) struct Lookup {
     pub state: EntryState,
@@ -27,7 +28,8 @@ pub(super) fn look_up(cx: &mut Ctx<'_>, key: Key<'_>, source: &Source) -> Lookup
         }
     };
     let mut state = cache::entry_state::look_up(cx, key, &rule, stated);
-    if source.origin.is_overdue() || matches!(state, EntryState::Missing(stale) if stale != StaleUse::default()) {
+    let may_be_served = |stale: StaleUse| stale != StaleUse::default() || source.origin.is_in_doubt();
+    if source.origin.is_overdue() || matches!(state, EntryState::Missing(stale) if may_be_served(stale)) {
         state = state_in_doubt(cx, key, source, &rule, state);
     }
     Lookup { state, rule }
@@ -41,10 +43,13 @@ fn state_in_doubt(cx: &Ctx<'_>, key: Key<'_>, source: &Source, rule: &Rule, stat
     if origin.capture().is_none() || engine.store.is_replica() && !engine.cluster.is_on() {
         return state;
     }
-    if matches!(state, EntryState::Missing(_)) {
-        let stale_ms = cx.store.stale_entry(key).and_then(CacheEntry::expiry);
-        let is_refuted = stale_ms.is_some_and(|ms| engine.accounts().is_older_than_sync(&origin.name, ms));
-        return if is_refuted { EntryState::Missing(StaleUse::default()) } else { state };
+    if let EntryState::Missing(stale) = state {
+        let Some(stale_ms) = cx.store.stale_entry(key).and_then(CacheEntry::expiry) else { return state };
+        if engine.accounts().is_older_than_sync(&origin.name, stale_ms) {
+            return EntryState::Missing(StaleUse::default());
+        }
+        let is_in_outage = origin.has_expired_in_outage(Duration::from_millis(cx.now_ms().saturating_sub(stale_ms)));
+        return EntryState::Missing(StaleUse { if_error: stale.if_error || is_in_outage, ..stale });
     }
     if cx.session.tracking.is_some() {
         soft_expiry::invalidate_when_stale(engine, key.bytes, cx.now_ms(), cx.now_ms());

@@ -1,6 +1,7 @@
 //! Replaces a value that is known to be outdated. It is served during the load, and is not fresh after one that fails.
 
 use super::*;
+use larder_operations::key_events::EmitEvents;
 
 /// Begins a load. Returns its token, or `None` if the origin cannot have the key.
 pub(super) fn start(cx: &mut Ctx<'_>, key: Key<'_>, source: &Arc<Source>) -> Result<Option<u64>, LoadError> {
@@ -18,10 +19,30 @@ pub(super) fn start(cx: &mut Ctx<'_>, key: Key<'_>, source: &Arc<Source>) -> Res
     token
 }
 
-/// Begins a load if the key has a value. Returns its token if it did.
+/// Begins a load if the key has a value, and otherwise gives it up. Returns the token of the load.
 pub fn reload_if_cached(cx: &mut Ctx<'_>, key: Key<'_>) -> Option<u64> {
-    let source = source_of(cx, key).filter(|_| cx.store.peek(key).is_some())?;
-    start(cx, key, &source).ok().flatten()
+    let token = match source_of(cx, key) {
+        Some(source) if cx.store.peek(key).is_some() => start(cx, key, &source).ok().flatten(),
+        _ => None,
+    };
+    if token.is_none() {
+        give_up_reload(cx, key);
+    }
+    token
+}
+
+/// Ends a value that a change has outdated, and that no load replaces. With `capture`, a `CACHE.SYNC` vouches for the change
+/// from now on, so the value must not be served stale either.
+pub fn give_up_reload(cx: &mut Ctx<'_>, key: Key<'_>) {
+    if source_of(cx, key).is_some_and(|source| source.origin.capture().is_some()) {
+        if cx.store.remove(key) {
+            cx.event(EventClass::Generic, "del", key.bytes);
+        }
+        // The replicas may have a stale value, too.
+        cx.replicate(&[b"DEL", key.bytes]);
+    } else {
+        make_stale(cx, key);
+    }
 }
 
 /// Prepares a later [`reload_if_cached`]: a load that is under way is neither stored nor joined. Returns whether the key has

@@ -6,7 +6,7 @@ use larder_base::change_log::ChangeLog;
 use std::sync::Arc;
 
 /// The limit of a queue. It holds some seconds of the fastest feed.
-const BYTES_MAX: usize = 8 << 20;
+const BYTES_MAX: usize = 16 << 20;
 /// About what an entry of a report takes, besides its sentences.
 const REPORT_ENTRY_BYTES: usize = 128;
 
@@ -18,7 +18,7 @@ pub(super) fn enqueue(queue: &mut ChangeLog<Arc<FeedBatch>>, batch: Arc<FeedBatc
 }
 
 fn bytes_of(batch: &FeedBatch) -> usize {
-    let of_changes: usize = batch.changes.iter().map(|(_, it)| size_of::<(usize, Change)>() + it.name().len()).sum();
+    let of_changes: usize = batch.changes.iter().map(|(_, it)| size_of::<(usize, Change)>() + it.bytes()).sum();
     let of_dependent = |it: &DependentReport| {
         let texts = it.explanation.iter().chain(&it.advice).chain(&it.problem);
         texts.chain(it.read_set.iter().map(|query| &query.sql)).map(String::len).sum::<usize>()

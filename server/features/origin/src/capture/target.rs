@@ -160,7 +160,17 @@ impl Target {
 
     /// Adds the changes for a selection. `names_new_keys` says that a tag brings no keys that the database did not have.
     pub(crate) fn add_changes(&self, affected: &Affected, names_new_keys: bool, changes: &mut Vec<(usize, Change)>) {
-        let mut add = |change| changes.push((self.db, change));
+        let (affected, exemption) = match affected {
+            Affected::Unless(inner, exemption) => (&**inner, Some(Arc::new(exemption.clone()))),
+            _ => (affected, None),
+        };
+        let mut add = |change: Change| {
+            let is_admission = matches!(change, Change::Admit(_) | Change::AdmitPrefix(_));
+            changes.push(match &exemption {
+                Some(exemption) if !is_admission => (self.db, Change::Unless(Box::new(change), exemption.clone())),
+                _ => (self.db, change),
+            });
+        };
         match (&self.keys, affected) {
             (TargetKeys::Loaded { pattern, is_named_query, refreshes }, Affected::Key { parts, may_be_new }) => {
                 let Some(key) = loaded_key(pattern, *is_named_query, parts) else { return };

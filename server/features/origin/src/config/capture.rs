@@ -8,9 +8,9 @@ use super::{MappingEntry, OriginFile, OriginFileProblem, password_in, url_in};
 use crate::capture::{Capture, Target, TargetKeys};
 use crate::origin::Origin;
 use crate::pattern::{PartType, PatternError, Template, split_type};
-use crate::url::dialect_of;
-use crate::source::{Source, TAGS_MAX};
+use crate::source::{Shape, Source, TAGS_MAX};
 use crate::sql::{DatabaseLogin, LogSettings, SqlOrigin};
+use crate::url::dialect_of;
 use larder_capture::{Dependent, Dialect, Mapping, Query, TAGS_PER_PART_MAX, check_query};
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,6 +58,7 @@ pub(super) fn with_capture(mut origin: Origin, fields: &mut Fields<'_>, login: D
         may_publish: false,
         slot: None,
         timeout: origin.timeout(),
+        retained_bytes: Arc::default(),
     };
     if origin.dialect() == Dialect::Sqlite {
         refuse(fields, &LOGIN_FIELDS, "the changes of SQLite are found through its file; remove this field")?;
@@ -151,6 +152,7 @@ pub(super) fn target_of(source: &Source, fields: &mut Fields<'_>) -> Parsed<Opti
         parts: (1..=pattern.part_count()).map(part).collect(),
         has_pure_calls: tables.is_empty() && fields.has("tables"),
         tables,
+        is_list: source.shape == Shape::Rows,
     };
     check_query(origin.dialect(), &query)
         .map_err(|problem| fields.error("query", OriginFileProblem::Capture(problem)))?;

@@ -22,7 +22,7 @@ const HARMLESS: &str = "advisorylocks allowmultiqueries allowpublickeyretrieval 
     pgbouncer pool poolmaxconns poolminconns poolsize pooltimeout preferquerymode preparedstatementcachequeries \
     preparedstatementcachesize preparedstatementcachesizemib preparedstatements preparethreshold prepstmtcachesize \
     prepstmtcachesqllimit queuelimit readonly readtimeout reapingfrequency reconnect rewritebatchedinserts \
-    rewritebatchedstatements serversidebinding servertimezone serverversion sockettimeout statementcachecapacity \
+    rewritebatchedstatements scrammaxiterations serversidebinding servertimezone serverversion sockettimeout statementcachecapacity \
     statementcachesize statementlimit statementtimeout strict stringtype supa supportbignumbers tcpkeepalive \
     tcpnodelay tcpusertimeout timeout tinyint1isbit usecompression usecursorfetch uselegacydatetimecode \
     uselocalsessionstate useserverprepstmts useunicode waitforconnections waittimeout writetimeout \
@@ -32,7 +32,7 @@ const HARMLESS: &str = "advisorylocks allowmultiqueries allowpublickeyretrieval 
 const SECURITY_WORDS: &[&str] =
     &["auth", "binding", "cert", "cipher", "crl", "crypt", "gss", "krb", "require", "secur", "ssl", "tls", "verif"];
 
-/// The options in which `+` is itself, as for `psql`. Elsewhere, and for JDBC, it is a space.
+/// The options in which `+` is itself, as for `psql`. Elsewhere, and for most drivers of JDBC, it is a space.
 const WITH_PLUS: &[&str] = &["user", "password", "dbname", "host", "socket", "passfile", "sslpassword", "timezone"];
 
 /// The decoded names and values. The user, password, hosts, ports and database before the `?` come first.
@@ -51,24 +51,35 @@ impl DatabaseUrl {
         if ports.iter().any(|port| !port.is_empty() && port.parse::<u16>().is_err()) {
             return Err(OriginFileProblem::Url);
         }
+        // MySQL's driver for Java decodes the login like the options, and lets it override them.
+        let is_connector_j = url.starts_with("jdbc:mysql:");
+        let has_form_encoding = url.starts_with("jdbc:") && !url.starts_with("jdbc:mariadb:");
         let mut found = DatabaseUrl::default();
+        let mut login = Vec::new();
         let names = ["user", "password", "host", "port", "dbname"];
         for (name, text) in names.into_iter().zip([user, password, &hosts.join(","), &ports.join(","), pieces.path]) {
-            if !text.is_empty() {
-                found.options.push((name.to_owned(), decode(text).ok_or(OriginFileProblem::Url)?));
+            let overrides = is_connector_j && matches!(name, "user" | "password");
+            let value = decode(&text.replace('+', if overrides { " " } else { "+" })).ok_or(OriginFileProblem::Url)?;
+            if !value.is_empty() {
+                if overrides { &mut login } else { &mut found.options }.push((name.to_owned(), value));
             }
         }
         for (name, text) in split_options(pieces.query) {
             let name = decode(name).ok_or(OriginFileProblem::Url)?;
-            let own_name = followed_name(&name, followed).unwrap_or(&name);
-            let keeps_plus = WITH_PLUS.contains(&own_name) && !url.starts_with("jdbc:");
+            let keeps_plus = !has_form_encoding && WITH_PLUS.contains(&followed_name(&name, followed).unwrap_or(&name));
             let value = decode(&text.replace('+', if keeps_plus { "+" } else { " " }));
             found.add(&name, value.ok_or(OriginFileProblem::Url)?, followed)?;
         }
+        found.options.extend(login);
         Ok(found)
     }
 
-    pub(super) fn add(&mut self, name: &str, value: String, followed: FollowedOptions) -> Result<(), OriginFileProblem> {
+    pub(super) fn add(
+        &mut self,
+        name: &str,
+        value: String,
+        followed: FollowedOptions,
+    ) -> Result<(), OriginFileProblem> {
         let plain = name.to_ascii_lowercase().replace(['_', '-'], "");
         if let Some(own_name) = followed_name(name, followed) {
             self.options.push((own_name.to_owned(), value));
@@ -128,7 +139,9 @@ fn split_port(text: &str) -> (&str, &str) {
 /// The names and values in the query of a URL, as they are written.
 pub(super) fn split_options(query: &str) -> impl Iterator<Item = (&str, &str)> {
     let options = query.split('&').filter(|option| !option.is_empty());
-    options.map(|option| option.split_once('=').unwrap_or((option, ""))).map(|(name, value)| (name.trim(), value.trim()))
+    options
+        .map(|option| option.split_once('=').unwrap_or((option, "")))
+        .map(|(name, value)| (name.trim(), value.trim()))
 }
 
 /// `None` if the result is not UTF-8.

@@ -56,7 +56,10 @@ impl Address {
             Address::MySql(Arc::new(MySqlAddress::parse(&url, password.as_deref(), &mut tls)?))
         };
         if !url.ignored.is_empty() {
-            warn(format!("these options of the URL tune other clients, and have no effect: {}", url.ignored.join(", ")));
+            warn(format!(
+                "these options of the URL tune other clients, and have no effect: {}",
+                url.ignored.join(", ")
+            ));
         }
         // Each host has added its own.
         tls.warnings.sort();

@@ -13,6 +13,8 @@ pub(crate) use mysql::MysqlLog;
 pub(crate) use postgres::PostgresLog;
 pub(crate) use sqlite::SqliteLog;
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 /// How to reach the log of an origin.
@@ -30,6 +32,8 @@ pub(crate) struct LogSettings {
     pub(crate) slot: Option<String>,
     /// The origin's `timeout`.
     pub(crate) timeout: Duration,
+    /// Where the reader notes how much log PostgreSQL keeps for its slot.
+    pub(crate) retained_bytes: Arc<AtomicU64>,
 }
 
 /// A place in the log. Later places are greater. Only those of one [`DatabaseLog::identity`] can be compared.

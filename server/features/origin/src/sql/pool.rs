@@ -76,7 +76,9 @@ enum LoanState {
     Idle,
     Running,
     /// The statement has failed, and may still be running. The connection may be kept if the data was the cause.
-    Failed { is_of_data: bool },
+    Failed {
+        is_of_data: bool,
+    },
 }
 
 impl Pool {
@@ -93,7 +95,9 @@ impl Pool {
         };
         let pooled = match idle {
             Some(pooled) => pooled,
-            None => Pooled { connection: self.address.connect(self.timeout).await?, opened: Instant::now(), generation },
+            None => {
+                Pooled { connection: self.address.connect(self.timeout).await?, opened: Instant::now(), generation }
+            }
         };
         Ok(Loan { pool: self, lent: Some((pooled, place)), state: LoanState::Idle, since: Instant::now() })
     }

@@ -25,8 +25,8 @@ mod wire;
 
 use super::failures::{SqlError, is_locked, query_error};
 use super::rows::{HeldRows, Row, RowSink};
-use super::session_settings::{self, LOCK_PAUSE, READING};
 pub(super) use super::session_settings::literal;
+use super::session_settings::{self, LOCK_PAUSE, READING};
 use super::statement::{Parameter, QueryOutcome, ResultColumn, Statement};
 use crate::error::{FailureKind, LoadError};
 use crate::pattern::PartType;
@@ -82,7 +82,10 @@ impl PostgresSession {
     pub(super) async fn open(address: &PostgresAddress, timeout: Duration) -> Result<PostgresSession, SqlError> {
         let connection = PostgresConnection::open(address).await?;
         let begin = format!("BEGIN; {}", session_settings::of_postgres(READING, timeout, &address.settings));
-        Ok(PostgresSession { link: Link { connection, begin, accepted: HashMap::new() }, types: TypeCatalog::default() })
+        Ok(PostgresSession {
+            link: Link { connection, begin, accepted: HashMap::new() },
+            types: TypeCatalog::default(),
+        })
     }
 
     pub(super) fn connection(&mut self) -> &mut PostgresConnection {

@@ -1,66 +1,44 @@
 //! Records what a load of a join is about to read, so that only changes of those rows invalidate its key.
 //!
-//! The query for that is made for the rule, but may lack an index or a right that the rule's own one has. It must not become
-//! a burden then. So the time by which it exceeds a multiple of the rule's is a debt, and with too much of that, loads go
-//! without it. Their keys depend on whole tables.
+//! The query for that must not become a burden. The rule's [`Account`] decides when loads go without it. Their keys then depend
+//! on whole tables.
+
+mod account;
 
 use super::SqlOrigin;
 use super::rows::Row;
 use super::statement::QueryOutcome;
 use crate::capture::Target;
 use crate::error::{FailureKind, LoadError};
+use crate::feed::DependentReport;
 use crate::load::LoadRequest;
 use crate::pattern::Template;
 use crate::source::{Source, TAGS_MAX};
-use larder_capture::{ReadSetQuery, ReadSets, UNRECORDED_TAG};
+use account::{Account, DEBT_MAX, Skip};
+use larder_capture::{ReadSetQuery, ReadSets, UNRECORDED_TAG, Width};
 use parking_lot::Mutex;
-use std::sync::Once;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// The query may take this many times as long as the rule's own, and a moment more.
-const TIME_FACTOR: u32 = 5;
-const TIME_MARGIN: Duration = Duration::from_millis(2);
-/// Beyond this debt, loads go without the query. It is also the longest time that they wait for it beyond its share.
-const DEBT_MAX: Duration = Duration::from_secs(1);
-/// How long it takes to pay off one unit of debt.
-const PAYOFF_FACTOR: u32 = 20;
 /// The tags of a key that are left to clients.
 const SPARE_TAGS: usize = 4;
 
 /// The account of a rule's queries for read sets.
+#[derive(Default)]
 pub(crate) struct Recording {
     account: Mutex<Account>,
-    warning: Once,
+    /// The causes for which the log has named the rule.
+    warnings: Mutex<Vec<Skip>>,
 }
 
-impl Default for Recording {
-    fn default() -> Recording {
-        Recording { account: Mutex::default(), warning: Once::new() }
-    }
-}
-
-#[derive(Default)]
-struct Account {
-    /// When the debt is paid off.
-    paid_at: Option<Instant>,
-    /// The time of the rule's last query.
-    usual: Duration,
-}
-
-impl Account {
-    fn debt(&self, now: Instant) -> Duration {
-        self.paid_at.map_or(Duration::ZERO, |at| at.saturating_duration_since(now) / PAYOFF_FACTOR)
-    }
-
-    /// The time limit of the next query. `None` if there is to be none.
-    fn limit(&self, now: Instant) -> Option<Duration> {
-        (self.debt(now) < DEBT_MAX).then(|| DEBT_MAX + self.usual * TIME_FACTOR)
-    }
-
-    fn charge(&mut self, spent: Duration, usual: Duration, now: Instant) {
-        let debt = (self.debt(now) + spent).saturating_sub(usual * TIME_FACTOR + TIME_MARGIN);
-        *self = Account { paid_at: Some(now + debt.min(2 * DEBT_MAX) * PAYOFF_FACTOR), usual };
+impl Recording {
+    /// Whether the log has yet to name this cause.
+    fn is_news(&self, cause: Skip) -> bool {
+        let mut warnings = self.warnings.lock();
+        let is_news = !warnings.contains(&cause);
+        warnings.extend(is_news.then_some(cause));
+        is_news
     }
 }
 
@@ -77,30 +55,45 @@ impl SqlOrigin {
         let source = &requests[0].source;
         let report = source.origin.capture().and_then(|capture| capture.received.lock().applied_report.clone());
         let found = source.target.as_ref().zip(report.as_ref()).filter(|_| requests[0].read_tags.get().is_none());
-        let Some((target, of_sets)) =
-            found.and_then(|(it, report)| Some((it, report.dependents.get(&it.id)?.read_set.as_ref()?)))
-        else {
+        let Some((target, of_rule)) = found.and_then(|(it, report)| Some((it, report.dependents.get(&it.id)?))) else {
             return query.await;
         };
-        let (sets, spent) =
-            self.read_sets(&requests[0], target, ReadSets::new(of_sets, parts), of_sets, values_of).await?;
+        let Some(of_sets) = &of_rule.read_set else { return query.await };
+        let counts = &source.own_counts;
+        let hits = counts.reads.load(Relaxed).saturating_sub(counts.loads.load(Relaxed));
+        let only_key = if let [only] = requests { Some(&*only.key) } else { None };
+        let limit = target.recording.account.lock().limit(only_key, hits, Instant::now());
+        let sets = ReadSets::new(of_sets, parts);
+        let (sets, spent) = match limit {
+            Ok(limit) if sets.is_useful() => {
+                self.read_sets(&requests[0], target, sets, of_sets, values_of, limit).await?
+            }
+            Ok(_) => (None, None),
+            Err(cause) => {
+                warn_of_wide_keys(target, of_rule, cause);
+                (None, None)
+            }
+        };
+        let mut width = Width::Exact;
         for (at, request) in requests.iter().enumerate() {
             let used = SPARE_TAGS + source.tags_of(&request.key).map_or(0, |tags| tags.len());
             let tags = sets.as_ref().and_then(|sets| sets.tags(at, TAGS_MAX.saturating_sub(used)));
-            let (tags, is_wide) = tags.unwrap_or_else(|| (vec![UNRECORDED_TAG.to_owned()], true));
+            width = tags.as_ref().map_or(Width::Exact, |(_, width)| *width);
+            let is_wide = matches!(width, Width::Tables | Width::Whole);
             if is_wide {
+                warn_of_wide_keys(target, of_rule, Skip::TooManyRows);
+            }
+            if is_wide || tags.is_none() {
                 source.count(|counts| &counts.wide_loads);
             }
+            let tags = tags.map_or_else(|| vec![UNRECORDED_TAG.to_owned()], |(tags, _)| tags);
             request.read_tags.get_or_init(|| tags.iter().map(|suffix| target.tag_with(suffix)).collect());
         }
-        if spent.is_some() {
-            source.origin.wait_for_rate().await;
-        }
+        let Some(spent) = spent else { return query.await };
+        source.origin.wait_for_rate().await;
         let started = Instant::now();
         let result = query.await;
-        if let Some(spent) = spent {
-            target.recording.account.lock().charge(spent, started.elapsed(), Instant::now());
-        }
+        target.recording.account.lock().charge(only_key, width, spent, started.elapsed(), Instant::now());
         result
     }
 
@@ -112,10 +105,9 @@ impl SqlOrigin {
         mut sets: ReadSets<'q>,
         query: &ReadSetQuery,
         values_of: &dyn Fn(usize) -> Vec<&'a str>,
+        limit: Duration,
     ) -> Result<(Option<ReadSets<'q>>, Option<Duration>), LoadError> {
         let source = &request.source;
-        let limit = target.recording.account.lock().limit(Instant::now());
-        let Some(limit) = limit.filter(|_| sets.is_useful()) else { return Ok((None, None)) };
         let statement = self.statement(source, &template_of(source, query, sets.rows_max()), values_of);
         let connection = self.pool.lend().await?;
         let mut add = |row: Row<'_>| {
@@ -134,7 +126,7 @@ impl SqlOrigin {
             Err(error) if error.kind == FailureKind::Disconnected => return Err(error),
             Err(error) => error,
         };
-        target.recording.warning.call_once(|| {
+        if target.recording.is_news(Skip::Slow) {
             tracing::warn!(
                 keys = target.label(),
                 cause = source.origin.without_secrets(&error.cause),
@@ -142,9 +134,32 @@ impl SqlOrigin {
                 "the query for the rows that a key depends on has failed with {error}, so such keys depend on whole \
                  tables; check that the user may read the tables, and that indexes serve the query"
             );
-        });
+        }
         Ok((None, Some(2 * DEBT_MAX)))
     }
+}
+
+/// Names a rule whose keys depend on whole tables, once for each cause.
+fn warn_of_wide_keys(target: &Target, report: &DependentReport, cause: Skip) {
+    if !target.recording.is_news(cause) {
+        return;
+    }
+    let text = match cause {
+        Skip::Slow => {
+            let sql =
+                report.read_set.as_ref().map(|query| query.sql.split('\0').step_by(2).collect::<Vec<_>>().join("?"));
+            format!(
+                "the query for their rows is far slower than the rule's own; add an index for it: {}",
+                sql.unwrap_or_default()
+            )
+        }
+        Skip::TooManyRows if report.advice.is_empty() => {
+            "they have too many rows to record; give the query a LIMIT".to_owned()
+        }
+        Skip::TooManyRows => format!("they have too many rows to record. {}", report.advice.join(" ")),
+        Skip::FewHits => "they are read too rarely to be worth a second query for their rows".to_owned(),
+    };
+    tracing::warn!(keys = target.label(), "some keys depend on whole tables, since {text}");
 }
 
 fn template_of(source: &Source, query: &ReadSetQuery, rows_max: usize) -> Template {
@@ -159,33 +174,4 @@ fn template_of(source: &Source, query: &ReadSetQuery, rows_max: usize) -> Templa
         }
     }
     template
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The share of a minute that goes to queries with these times, if loads follow each other.
-    fn share(spent_ms: u64, usual_ms: u64) -> f64 {
-        let [spent, usual] = [spent_ms, usual_ms].map(Duration::from_millis);
-        let start = Instant::now();
-        let mut now = start;
-        let mut account = Account::default();
-        let mut total = Duration::ZERO;
-        while now - start < Duration::from_secs(60) {
-            if account.limit(now).is_some() {
-                total += spent;
-                now += spent;
-                account.charge(spent, usual, now);
-            }
-            now += usual;
-        }
-        total.div_duration_f64(now - start)
-    }
-
-    #[test]
-    fn a_query_runs_always_if_it_is_about_as_fast_as_the_rule_and_rarely_if_not() {
-        assert!(share(40, 10) > 0.79);
-        assert!(share(300, 1) < 0.1);
-    }
 }

@@ -20,7 +20,11 @@ const SHAPES: &[&str] = &[
     "SELECT $COLUMNS FROM $A a WHERE a.id = {id} OR a.amount = 3 ORDER BY a.id",
     "SELECT $COLUMNS FROM $A a WHERE a.id + 1 = {id}",
     "SELECT $COLUMNS FROM $A a WHERE a.label = {label} ORDER BY a.amount DESC, a.id LIMIT 2",
+    "SELECT $COLUMNS FROM $A a WHERE a.grp = {grp} AND a.parent IS NOT NULL ORDER BY a.id DESC LIMIT 1 OFFSET 1",
+    "SELECT a.id AS c0, b.label AS c1 FROM $A a JOIN $B b ON b.id = a.parent AND b.amount = {amount} \
+     WHERE a.amount = {amount} AND a.label <> 'tea' ORDER BY a.id LIMIT 2",
     "SELECT count(*) AS c0 FROM $A a WHERE a.grp = {grp}",
+    "SELECT count(*) AS c0 FROM $A a WHERE a.amount = {amount} AND (a.label IN ('tea', '7') OR a.parent IS NULL)",
     "SELECT a.amount AS c0, sum(a.id) AS c1 FROM $A a WHERE a.label = {label} GROUP BY a.amount ORDER BY 1",
     "SELECT $COLUMNS, b.label AS c9 FROM $A a JOIN $B b ON b.id = a.parent WHERE a.id = {id}",
     "SELECT $COLUMNS, b.amount AS c9 FROM $A a JOIN $B b ON b.id = a.parent WHERE b.id = {id} ORDER BY a.id",
@@ -40,6 +44,22 @@ const SHAPES: &[&str] = &[
     "WITH a AS (SELECT id, amount FROM $A WHERE label = {label}) SELECT max(amount) AS c0 FROM a",
 ];
 const BY_KEY: &str = "SELECT $COLUMNS FROM $A a WHERE a.id = {id}";
+
+/// The fields of a rule besides its query. Each row has alternatives.
+const FIELDS: &[&[&str]] = &[
+    &["on-change = 'invalidate'", "on-change = 'refresh'"],
+    &["ttl = '24h'", "ttl = '24h'", "ttl = '24h'\nsoft-ttl = '2s'", "ttl = '1s'"],
+    &["negative-ttl = '24h'", "negative-ttl = '24h'", "negative-ttl = '1s'"],
+    &["", "stale-while-revalidate = '1h'"],
+    &["", "stale-if-error = '1h'"],
+    &["", "early-refresh = 2"],
+    &["", "ttl-jitter = 10"],
+    &["", "origin-concurrency = 2"],
+    &["", "lease-time = '20s'"],
+    &["", "back-off = '10ms'"],
+    &["", "tags = ['all']"],
+    &["", "max-size = '64kb'"],
+];
 
 pub struct Key {
     pub name: String,
@@ -115,11 +135,14 @@ impl Queries {
         };
         // With `json`, a missing row leaves a negative entry.
         let format = if shape == BY_KEY && random.percent(70) { "json" } else { "rows" };
-        let on_change = random.pick(&["invalidate", "invalidate", "refresh"]);
-        self.sections.push(format!(
-            "{head}\norigin = 'shop'\nquery = \"{query}\"\nas = '{format}'\non-change = '{on_change}'\nttl = '24h'\n\
-             negative-ttl = '24h'\n"
-        ));
+        let mut fields: Vec<&str> = FIELDS.iter().map(|choices| random.pick(choices)).collect();
+        let bulk =
+            format!("bulk = \"{}\"", query.replace("SELECT ", "SELECT a.id AS k, ").replace("= {id}", "IN ({id})"));
+        if shape == BY_KEY && !is_named && random.percent(50) {
+            fields.push(&bulk);
+        }
+        let fields = fields.join("\n");
+        self.sections.push(format!("{head}\norigin = 'shop'\nquery = \"{query}\"\nas = '{format}'\n{fields}\n"));
     }
 }
 
@@ -139,4 +162,12 @@ pub fn rows_of(reply: &Reply) -> Option<Vec<TextRow>> {
         },
         _ => None,
     }
+}
+
+/// The value that a client would cache for some rows.
+pub fn value_of(rows: &[TextRow]) -> String {
+    let object = |row: &TextRow| {
+        row.iter().enumerate().map(|(at, text)| (format!("c{at}"), Value::from(text.clone()))).collect()
+    };
+    Value::Array(rows.iter().map(|row| Value::Object(object(row))).collect()).to_string()
 }

@@ -78,6 +78,10 @@ pub enum BulkChange {
     /// Changes a replica identity, or in MariaDB a collation.
     Identity,
     HugeTransaction,
+    /// Changes rows while their schema, or in MariaDB their table, has another name.
+    RenameAndBack,
+    /// Replaces a table by one from another schema, which the log has already shown under its old name.
+    SwapSchemas,
 }
 
 #[derive(Clone, Debug)]
@@ -208,6 +212,22 @@ impl Schema {
             (BulkChange::Identity, false) => {
                 format!("ALTER TABLE {free} MODIFY label {} NOT NULL", self.text_type(random))
             }
+            (BulkChange::RenameAndBack, true) => format!(
+                "ALTER SCHEMA public RENAME TO away; UPDATE away.{free} SET amount = 2 - amount; ALTER SCHEMA away RENAME TO public"
+            ),
+            (BulkChange::RenameAndBack, false) => {
+                format!("RENAME TABLE {free} TO away; UPDATE away SET amount = 2 - amount; RENAME TABLE away TO {free}")
+            }
+            (BulkChange::SwapSchemas, true) => format!(
+                "CREATE SCHEMA staging; CREATE TABLE staging.{free} (LIKE {free} INCLUDING ALL); \
+                 ALTER PUBLICATION larder ADD TABLE staging.{free}; INSERT INTO staging.{free} SELECT * FROM {free} WHERE id % 5 > 0; \
+                 DROP TABLE {free}; ALTER TABLE staging.{free} SET SCHEMA public; DROP SCHEMA staging"
+            ),
+            (BulkChange::SwapSchemas, false) => format!(
+                "CREATE DATABASE staging; CREATE TABLE staging.{free} LIKE {free}; \
+                 INSERT INTO staging.{free} SELECT * FROM {free} WHERE id % 5 > 0; \
+                 RENAME TABLE {free} TO staging.former, staging.{free} TO {free}; DROP DATABASE staging"
+            ),
             (BulkChange::HugeTransaction, _) => {
                 let digits: Vec<String> = (0..12).map(|digit| format!("SELECT {digit} AS n")).collect();
                 let digits = format!("({})", digits.join(" UNION ALL "));

@@ -29,6 +29,9 @@ const WIDE_LOGGED_MIN: u64 = 100;
 /// A node applies a batch without a pause, so a larger one is split.
 const BATCH_CHANGES_MAX: usize = 2048;
 
+/// After this many streams that have failed at one place, the reader goes on at the end of the log.
+const FAILURES_AT_PLACE_MAX: u32 = 3;
+
 const CONNECTING: &str =
     "the reader is opening the log of the database, which waits for the transactions that are writing";
 const CATCHING_UP: &str = "the reader has resumed the log of the database, and is catching up";
@@ -48,6 +51,8 @@ pub(super) struct Publisher<'a> {
     capture: &'a Capture,
     term: u64,
     reading: Reading,
+    /// Where streams have failed, why, and how often since the reader was last at the end of the log.
+    stuck: Option<(Vec<LogPlace>, String, u32)>,
     lag: LagMeter,
     coverage: Coverage,
     /// Whether no batch has had that coverage yet.
@@ -75,6 +80,7 @@ impl<'a> Publisher<'a> {
             capture,
             term: 0,
             reading: Reading::Stopped(CONNECTING.to_owned(), Vec::new()),
+            stuck: None,
             lag: LagMeter::new(capture.lag_max(), Instant::now()),
             coverage: Coverage::default(),
             has_new_versions: false,
@@ -118,8 +124,22 @@ impl<'a> Publisher<'a> {
         let problem = problem.replace(char::is_control, " ");
         self.count_error(kind);
         self.log_once(&problem, cause);
-        let may_resume = matches!(interruption, Interruption::Log(LogError::Failed(_))) && !self.is_hopelessly_behind();
+        let may_resume = matches!(interruption, Interruption::Log(LogError::Failed(_)))
+            && !self.is_hopelessly_behind()
+            && !self.is_stuck(cause);
         self.stop(problem, if may_resume { self.places() } else { Vec::new() });
+    }
+
+    /// Notes a failure. Returns whether it keeps coming at one place, as for a row that the server cannot send.
+    fn is_stuck(&mut self, cause: &str) -> bool {
+        if matches!(self.reading, Reading::Stopped(..)) {
+            return false;
+        }
+        let places = self.places();
+        let earlier = self.stuck.take().filter(|(at, why, _)| *at == places && why == cause);
+        let count = earlier.map_or(1, |(.., count)| count + 1);
+        self.stuck = Some((places, cause.to_owned(), count));
+        count >= FAILURES_AT_PLACE_MAX
     }
 
     fn stop(&mut self, problem: String, places: Vec<LogPlace>) {
@@ -240,6 +260,7 @@ impl<'a> Publisher<'a> {
         self.answered = self.answered.max(synced);
         if let Some(began) = probed {
             self.lag.confirm(began);
+            self.stuck = None;
         }
         if let Some(coverage) = coverage {
             self.set_coverage(coverage);

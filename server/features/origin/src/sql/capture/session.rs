@@ -138,7 +138,7 @@ pub(super) fn describe(plan: &Plan, place: usize) -> DependentReport {
         Spelling::Uuid => Hole::Uuid,
         Spelling::Decimal => Hole::Decimal,
         Spelling::Date => Hole::Date,
-        Spelling::Punctuated => Hole::Punctuated,
+        Spelling::Timestamp | Spelling::Punctuated => Hole::Punctuated,
         Spelling::Text | Spelling::Padded | Spelling::Unknown => Hole::Text,
     };
     DependentReport {

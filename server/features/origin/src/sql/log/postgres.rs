@@ -19,6 +19,7 @@ mod pgoutput;
 mod prerequisites;
 mod publication;
 mod replication;
+mod retention;
 mod server;
 mod session;
 mod slot;
@@ -33,6 +34,7 @@ use fence::{History, PostgresFence};
 use larder_capture::{Catalog, Dependent, Plan, TableName};
 use parking_lot::Mutex;
 use publication::Publication;
+use retention::{OLDEST_WRITERS, Retention};
 use server::{LoadServer, Server};
 use session::{Session, unexpected};
 use slot::Slot;
@@ -56,9 +58,6 @@ const SLOT_PATIENCE: Duration = Duration::from_secs(2);
 const MARKER: &str = "SELECT pg_logical_emit_message(true, 'larder', ''::text)";
 /// The next transaction id. `age` tells it without using one up.
 const NEXT_TRANSACTION: &str = "SELECT x::text::int8 + age(x::xid) FROM pg_snapshot_xmax(pg_current_snapshot()) x";
-/// The processes with the oldest transactions that have written.
-const OLDEST_WRITERS: &str = "SELECT coalesce(string_agg(pid::text, ', '), 'none; see pg_prepared_xacts') FROM
-    (SELECT pid FROM pg_stat_activity WHERE backend_xid IS NOT NULL ORDER BY age(backend_xid) DESC LIMIT 5) oldest";
 
 pub(crate) struct PostgresLog {
     origin: String,
@@ -77,6 +76,7 @@ pub(crate) struct PostgresLog {
     /// The replication connection with which the prerequisites were tested, until the stream takes it.
     replication: Option<PostgresConnection>,
     opened: Option<OpenedStream>,
+    retention: Retention,
     /// Shared with the fence.
     history: Arc<Mutex<Option<History>>>,
 }
@@ -130,6 +130,7 @@ impl DatabaseLog for PostgresLog {
             loads: (session, Instant::now()),
             replication: None,
             opened: None,
+            retention: Retention::new(&settings.origin, settings.retained_bytes.clone()),
             history,
         };
         Ok((log, fence))
@@ -167,6 +168,9 @@ impl DatabaseLog for PostgresLog {
         let has_slot = self.opened.is_some() || lasting.as_ref().is_some_and(|slot| slot.exists);
         let mut found = prerequisites::of_server(&mut self.control, has_slot, is_connected).await?;
         found.extend(lasting.and_then(|slot| slot.lacking));
+        if self.slot.is_none() && self.opened.is_none() {
+            found.extend(retention::advice(&mut self.control).await?);
+        }
         found.extend(self.publication.prerequisites(&mut self.control, catalog, tables, self.opened.is_some()).await?);
         if !is_connected && found.iter().all(|it| it.is_advice || it.table.is_some()) {
             match replication::open(&self.address).await {
@@ -216,7 +220,8 @@ impl DatabaseLog for PostgresLog {
         };
         let (idle, idle_reports) = watch::channel(IdleSender::default());
         let discardable = self.slot.as_ref().map(|_| Arc::default());
-        let follower = Follower::new(self.load_server.is_standby(), discardable.clone());
+        let follower =
+            Follower::new(self.load_server.is_standby(), discardable.clone(), self.catalog.table_names.clone());
         let stream = PostgresStream::start(connection, &slot, &self.publication.name, follower, idle_reports).await?;
         *self.history.lock() = Some(History { end: if resumed.is_some() { 0 } else { slot.start }, next_transaction });
         let published = (0, Instant::now());
@@ -235,6 +240,9 @@ impl DatabaseLog for PostgresLog {
     }
 
     async fn end_position(&mut self, is_exact: bool) -> Result<LogPosition, LogError> {
+        if let Some(opened) = &self.opened {
+            self.retention.check(&mut self.control, opened.sender).await?;
+        }
         let LogEnd { flushed, inserted } = self.inspect().await?;
         // The server sends only what it has flushed, and an asynchronous commit returns before that.
         let end = if is_exact && inserted > flushed {
@@ -251,14 +259,20 @@ impl DatabaseLog for PostgresLog {
 
 impl PostgresLog {
     async fn create_slot(&mut self, connection: &mut PostgresConnection) -> Result<Slot, LogError> {
+        let sender = replication::row(connection, "SELECT pg_backend_pid()").await?.number(0)?;
         let mut creating = pin!(slot::create(connection, &self.origin, self.slot.as_deref()));
-        if let Ok(slot) = timeout(SLOT_PATIENCE, &mut creating).await {
-            return slot;
+        let mut warning_due = Some(Instant::now() + SLOT_PATIENCE);
+        loop {
+            if let Ok(slot) = timeout(SLOT_PATIENCE / 4, &mut creating).await {
+                return slot;
+            }
+            self.retention.check(&mut self.control, sender).await?;
+            if warning_due.take_if(|due| *due <= Instant::now()).is_some() {
+                let writers = self.control.row(OLDEST_WRITERS).await?;
+                let text = "capture begins once the transactions that are open in the database have ended";
+                tracing::warn!(origin = self.origin.as_str(), processes = writers.text(0), "{text}");
+            }
         }
-        let writers = self.control.row(OLDEST_WRITERS).await?;
-        let text = "capture begins once the transactions that are open in the database have ended";
-        tracing::warn!(origin = self.origin.as_str(), processes = writers.text(0), "{text}");
-        creating.await
     }
 
     /// Reads the end of the log, and checks that the stream may go on.

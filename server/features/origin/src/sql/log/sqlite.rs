@@ -183,6 +183,7 @@ async fn read_catalog(address: &Arc<SqliteAddress>, busy_timeout: Duration) -> R
             spelling,
             is_generated: false,
             is_in_identity: false,
+            is_in_key: false,
         });
     }
     Ok(catalog)

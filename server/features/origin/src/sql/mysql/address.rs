@@ -69,7 +69,8 @@ impl MySqlAddress {
         let mut hosts = Vec::new();
         for (name, port) in names.split(',').zip(ports(url.text("port"), names.split(',').count(), 3306)?) {
             let path = url.text("socket").or_else(|| name.starts_with('/').then(|| name.to_owned()));
-            let socket = path.map_or_else(|| SocketAddress::Tcp(name.to_owned(), port), |it| SocketAddress::Unix(it.into()));
+            let socket =
+                path.map_or_else(|| SocketAddress::Tcp(name.to_owned(), port), |it| SocketAddress::Unix(it.into()));
             let name = if name.starts_with('/') { "localhost" } else { name };
             let server_name = url.text("tls-sni-servername").unwrap_or_else(|| name.to_owned());
             hosts.push(MySqlHost { tls: tls.for_mysql(socket.host())?, socket, server_name });
@@ -111,11 +112,12 @@ impl MySqlAddress {
 fn statements_of(url: &DatabaseUrl) -> Result<Vec<String>, OriginFileProblem> {
     let mode = url.option(&["sql_mode"]);
     let mut statements = Vec::new();
-    for (name, value) in url.group("variables").chain(mode.as_deref().map(|mode| ("sql_mode", mode.trim_matches('\'')))) {
+    for (name, value) in url.group("variables").chain(mode.as_deref().map(|mode| ("sql_mode", mode.trim_matches('\''))))
+    {
         let value = if value.parse::<i64>().is_ok() { value.to_owned() } else { literal(value) };
         statements.push(format!("SET `{}` = {value}", name.replace('`', "``")));
     }
-    statements.extend(url.text("sessionVariables").map(|assignments| format!("SET {assignments}")));
+    statements.extend(url.text("sessionVariables").map(|assignments| format!("SET {}", with_commas(&assignments))));
     statements.extend(url.text("init_command"));
     // The node has to know these, to write times and to find tables.
     for statement in &statements {
@@ -128,4 +130,11 @@ fn statements_of(url: &DatabaseUrl) -> Result<Vec<String>, OriginFileProblem> {
         }
     }
     Ok(statements)
+}
+
+/// JDBC also takes `;` between assignments.
+fn with_commas(assignments: &str) -> String {
+    let pieces = assignments.split('\'').enumerate();
+    let pieces = pieces.map(|(at, piece)| if at % 2 == 0 { piece.replace(';', ",") } else { piece.to_owned() });
+    pieces.collect::<Vec<_>>().join("'")
 }

@@ -173,7 +173,10 @@ fn settings(url: &DatabaseUrl) -> Result<Vec<(String, String)>, OriginFileProble
         settings.extend(url.text(name).map(|value| (name.to_owned(), value)));
     }
     if settings.iter().any(|(name, zone)| is_zone(name) && !zone.eq_ignore_ascii_case("UTC")) {
-        return Err(invalid("timezone", "must be UTC, which loads use; remove it, and write AT TIME ZONE in the query"));
+        return Err(invalid(
+            "timezone",
+            "must be UTC, which loads use; remove it, and write AT TIME ZONE in the query",
+        ));
     }
     Ok(settings)
 }

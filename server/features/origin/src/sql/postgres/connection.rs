@@ -158,7 +158,9 @@ impl PostgresConnection {
         };
         if self.rows(&format!("SELECT WHERE {condition}")).await?.is_empty() {
             self.close().await;
-            return Err(SqlError::Connection(format!("the server is {otherwise}, which target_session_attrs rules out")));
+            return Err(SqlError::Connection(format!(
+                "the server is {otherwise}, which target_session_attrs rules out"
+            )));
         }
         Ok(self)
     }
@@ -298,7 +300,11 @@ impl PostgresConnection {
     }
 }
 
-async fn negotiate_tls(mut stream: Box<dyn Socket>, host: &PostgresHost, mode: TlsMode) -> Result<ServerSocket, SqlError> {
+async fn negotiate_tls(
+    mut stream: Box<dyn Socket>,
+    host: &PostgresHost,
+    mode: TlsMode,
+) -> Result<ServerSocket, SqlError> {
     if mode != TlsMode::Disable {
         stream.write_all(&TLS_REQUEST).await?;
         match stream.read_u8().await? {

@@ -64,8 +64,10 @@ impl Scram {
             return Err(failure("the server has answered with another nonce"));
         }
         let salt = decode(attribute(&challenge, "s=")?)?;
-        let iterations = attribute(&challenge, "i=")?.parse::<NonZeroU32>().ok().filter(|it| it.get() <= ITERATIONS_MAX);
-        let iterations = iterations.ok_or_else(|| failure("set the password again, with scram_iterations of at most 10000000"))?;
+        let iterations =
+            attribute(&challenge, "i=")?.parse::<NonZeroU32>().ok().filter(|it| it.get() <= ITERATIONS_MAX);
+        let iterations =
+            iterations.ok_or_else(|| failure("set the password again, with scram_iterations of at most 10000000"))?;
         // As in the server, a password that cannot be normalized stays as it is.
         let password = stringprep::saslprep(password).map_or_else(|_| password.to_owned(), String::from);
         let hashing = tokio::task::spawn_blocking(move || {

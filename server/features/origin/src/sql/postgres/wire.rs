@@ -25,7 +25,14 @@ pub(in crate::sql) struct Wire {
 
 impl Wire {
     pub(super) fn new(socket: Box<dyn Socket>) -> Wire {
-        Wire { socket, input: Vec::new(), taken: 0, output: VecDeque::new(), message_bytes_max: READ_BYTES, row_bytes_max: usize::MAX }
+        Wire {
+            socket,
+            input: Vec::new(),
+            taken: 0,
+            output: VecDeque::new(),
+            message_bytes_max: READ_BYTES,
+            row_bytes_max: usize::MAX,
+        }
     }
 
     /// Lifts the limit that applies until the end of the login.

@@ -100,7 +100,9 @@ pub(super) async fn read(server: &mut Server, options: &Options<'_>) -> Result<S
                 encodings: definitions.iter().map(|it| it.encoding).collect(),
                 hidden_count: hidden.get(&table).copied().filter(|_| engine != "MEMORY").unwrap_or(0),
                 // MariaDB logs a `REPLACE` as an update, without the columns that it sets to their defaults.
-                resettable: (0..definitions.len()).filter(|at| server.is_mariadb && !definitions[*at].is_key).collect(),
+                resettable: (0..definitions.len())
+                    .filter(|at| server.is_mariadb && !definitions[*at].column.is_in_key)
+                    .collect(),
             };
             result.layouts.insert(table.clone(), Arc::new(layout));
         }
@@ -178,7 +180,6 @@ struct ColumnDefinition {
     ordinal: u64,
     column: Column,
     encoding: Encoding,
-    is_key: bool,
 }
 
 async fn read_columns(
@@ -205,8 +206,9 @@ async fn read_columns(
             spelling: Spelling::of(equality, &data_type),
             is_generated: is_virtual || extra.contains("STORED") || extra.contains("PERSISTENT"),
             is_in_identity: !is_virtual && (options.logs_old_rows || key == "PRI"),
+            is_in_key: key == "PRI",
         };
-        let definition = ColumnDefinition { ordinal: number(&ordinal)?, column, encoding, is_key: key == "PRI" };
+        let definition = ColumnDefinition { ordinal: number(&ordinal)?, column, encoding };
         tables.entry(TableName { schema, name: table }).or_default().push(definition);
     }
     for columns in tables.values_mut() {

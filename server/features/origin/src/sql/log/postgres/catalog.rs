@@ -5,6 +5,7 @@
 //! Only the text of a view takes locks: on the view, and on all that it reads. So it is read once a query needs it, in a
 //! transaction of its own.
 
+use super::pgoutput::TableNames;
 use super::publication::schemas_query;
 use super::session::{Session, TextRow};
 use crate::sql::log::LogError;
@@ -14,6 +15,7 @@ use larder_capture::{
     TableName, words,
 };
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
 
 /// What decides the rights of the session's role and of the owners of views, besides the grants on objects.
 const ROLES: &str = "SELECT concat_ws(' ', count(*), sum(xmin::text::int8),
@@ -33,6 +35,29 @@ pub(super) struct CatalogReader {
     digest: Option<String>,
     catalog: Catalog,
     views: HashMap<TableName, View>,
+    pub(super) table_names: TableNames,
+    /// By the OID of a relation.
+    schemas: HashMap<String, SchemaVersion>,
+}
+
+/// Shows that two schemas may have been swapped, and swapped back since the last look. Loads have read the other tables meanwhile.
+#[derive(Default)]
+struct SchemaVersion {
+    /// The `xmin` of the schema's row, which a `GRANT` changes as well.
+    present: String,
+    /// The last one that came while another schema had a relation of the same name.
+    suspect: String,
+    has_namesake: bool,
+}
+
+impl SchemaVersion {
+    fn update(&mut self, present: &str, has_namesake: bool) {
+        if !self.present.is_empty() && self.present != present && (has_namesake || self.has_namesake) {
+            self.suspect = format!("/{present}");
+        }
+        present.clone_into(&mut self.present);
+        self.has_namesake = has_namesake;
+    }
 }
 
 struct View {
@@ -148,10 +173,19 @@ impl CatalogReader {
         let rows = session.rows(&self.query(include_str!("relations.sql"))).await?;
         self.oids = rows.iter().flat_map(|row| row.text(9).split(' ')).filter_map(|oid| oid.parse().ok()).collect();
         let names: HashMap<&str, TableName> = rows.iter().map(|row| (row.text(0), name_of(row))).collect();
+        *self.table_names.lock() =
+            names.iter().filter_map(|(oid, name)| Some((oid.parse().ok()?, Arc::new(name.clone())))).collect();
+        self.schemas.retain(|oid, _| names.contains_key(oid.as_str()));
+        let mut schema_counts: HashMap<&str, usize> = HashMap::new();
+        for name in names.values() {
+            *schema_counts.entry(&name.name).or_default() += 1;
+        }
         let mut relations: HashMap<&str, Relation> = HashMap::new();
         for row in &rows {
             let name = name_of(row);
-            let fingerprint = row.text(8).to_owned();
+            let schema = self.schemas.entry(row.text(0).to_owned()).or_default();
+            schema.update(row.text(12), schema_counts[name.name.as_str()] > 1);
+            let fingerprint = format!("{}{}", row.text(8), schema.suspect);
             let text = known_views.remove(&name).filter(|view| view.fingerprint == fingerprint).and_then(|it| it.text);
             if row.text(3) == "v" {
                 self.views
@@ -225,5 +259,6 @@ fn column_of(row: &TextRow) -> Column {
         spelling: Spelling::of(equality, row.text(5)),
         is_generated,
         is_in_identity: row.is_true(4) && !is_generated,
+        is_in_key: row.is_true(7),
     }
 }

@@ -27,7 +27,8 @@ SELECT a.attrelid, a.attname,
   concat_ws(' ', a.attnum, a.atttypid::regtype, t.typname, a.atttypmod, a.attcollation,
     has_column_privilege(a.attrelid, a.attnum, 'SELECT'),
     -- A virtual column gets new values without a rewrite.
-    CASE WHEN a.attgenerated <> '' THEN (SELECT xmin FROM pg_attrdef WHERE adrelid = a.attrelid AND adnum = a.attnum) END)
+    CASE WHEN a.attgenerated <> '' THEN (SELECT xmin FROM pg_attrdef WHERE adrelid = a.attrelid AND adnum = a.attnum) END),
+  EXISTS (SELECT FROM pg_index k WHERE k.indrelid = c.oid AND k.indisprimary AND a.attnum = ANY (k.indkey[0:k.indnkeyatts - 1]))
 FROM pg_attribute a
 JOIN pg_class c ON c.oid = a.attrelid
 LEFT JOIN bases b ON b.oid = a.atttypid

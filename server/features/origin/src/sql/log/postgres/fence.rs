@@ -6,8 +6,8 @@
 
 use super::server::{INSTANCE, LoadServer};
 use super::session::{Session, unexpected};
-use crate::sql::pool::IDLE_MAX;
 use crate::sql::log::{Commit, LogError, LogFence, LogPosition};
+use crate::sql::pool::IDLE_MAX;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use tokio::time::Instant;

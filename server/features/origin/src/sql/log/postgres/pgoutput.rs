@@ -1,11 +1,13 @@
 //! Decodes the messages of `pgoutput`, in version 1 of its protocol.
 //!
 //! That version sends a transaction only after its commit, in one piece, with values as text. A row names its table by a
-//! number, which an earlier message has described.
+//! number, which an earlier message has described. The server does not repeat that when a schema is renamed, so the name
+//! comes from the catalog.
 
 use crate::sql::log::{LogError, LogEvent};
 use bytes::{Buf, TryGetError};
 use larder_capture::{Cell, RowChange, TableName};
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -66,8 +68,12 @@ pub(super) struct TransactionEnd {
     pub(super) has_changes: bool,
 }
 
+/// The names that the catalog has for tables, by their OIDs. A change of one gives its dependents a new version.
+pub(super) type TableNames = Arc<Mutex<HashMap<u32, Arc<TableName>>>>;
+
 #[derive(Default)]
 pub(super) struct Decoder {
+    names: TableNames,
     layouts: HashMap<u32, Layout>,
     /// The id of the transaction that has begun.
     transaction: Option<u32>,
@@ -75,6 +81,10 @@ pub(super) struct Decoder {
 }
 
 impl Decoder {
+    pub(super) fn new(names: TableNames) -> Decoder {
+        Decoder { names, ..Decoder::default() }
+    }
+
     pub(super) fn is_in_transaction(&self) -> bool {
         self.transaction.is_some()
     }
@@ -113,15 +123,15 @@ impl Decoder {
             }
             (b'I' | b'U' | b'D', Some(_)) => {
                 self.has_changes = true;
-                let layout = self.layout(message.try_get_u32()?)?;
-                events.push(LogEvent::Row(layout.change(tag, &mut message)?));
+                let (layout, table) = self.layout(message.try_get_u32()?)?;
+                events.push(LogEvent::Row(RowChange { table, ..layout.change(tag, &mut message)? }));
             }
             (b'T', Some(_)) => {
                 self.has_changes = true;
                 let count = message.try_get_u32()?;
                 let _options = message.try_get_u8()?;
                 for _ in 0..count {
-                    events.push(LogEvent::Table(TableName::clone(&self.layout(message.try_get_u32()?)?.table)));
+                    events.push(LogEvent::Table(TableName::clone(&self.layout(message.try_get_u32()?)?.1)));
                 }
             }
             // The name of a type, or the server on which a replicated transaction began.
@@ -132,8 +142,11 @@ impl Decoder {
         if message.is_empty() { Ok(end) } else { Err(unknown("more than is known of the message", tag)) }
     }
 
-    fn layout(&self, oid: u32) -> Result<&Layout, LogError> {
-        self.layouts.get(&oid).ok_or_else(|| LogError::Unreadable(format!("a change of the undescribed table {oid}")))
+    /// Also returns the present name of the table.
+    fn layout(&self, oid: u32) -> Result<(&Layout, Arc<TableName>), LogError> {
+        let layout = self.layouts.get(&oid);
+        let layout = layout.ok_or_else(|| LogError::Unreadable(format!("a change of the undescribed table {oid}")))?;
+        Ok((layout, self.names.lock().get(&oid).unwrap_or(&layout.table).clone()))
     }
 }
 

@@ -23,7 +23,7 @@ SELECT c.oid, n.nspname, c.relname, c.relkind, c.relpersistence = 'p', c.relrows
           AND pnnspid IN (SELECT relnamespace FROM pg_class WHERE oid = ANY (l.lineage))))
       FROM publication p)),
   array_to_string(l.lineage, ' '), NOT row_security_active(c.oid),
-  c.relkind = 'm' AND EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisunique)
+  c.relkind = 'm' AND EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisunique), n.xmin
 FROM pg_class c
 JOIN pg_namespace n ON n.oid = c.relnamespace,
 LATERAL (SELECT ARRAY(SELECT relid::oid FROM pg_partition_ancestors(c.oid)) || c.oid AS lineage) l,

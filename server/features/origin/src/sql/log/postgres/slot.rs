@@ -3,6 +3,7 @@
 //! A lasting slot makes the server keep its log while no node reads it. So it needs `max_slot_wal_keep_size`.
 
 use super::replication::{self, failed};
+use super::retention::LIMIT_REMEDY;
 use super::session::Session;
 use crate::sql::log::{LogError, Prerequisite, required};
 use crate::sql::postgres::PostgresConnection;
@@ -40,7 +41,7 @@ pub(super) async fn examine(control: &mut Session, name: &str) -> Result<Lasting
         row.is_true(0).then(|| {
             required(
                 format!("max_slot_wal_keep_size is -1, so the slot {name} could fill the disk while no node reads it"),
-                "ALTER SYSTEM SET max_slot_wal_keep_size = '10GB'; SELECT pg_reload_conf();",
+                LIMIT_REMEDY,
             )
         })
     };

@@ -3,7 +3,7 @@
 //! A task of its own reads the connection, so that the server gets its answers while the consumer is busy. A short
 //! queue lies between the two. While it is full the task stops reading, and the server keeps the rest of a transaction.
 
-use super::pgoutput::{Decoder, take_bytes};
+use super::pgoutput::{Decoder, TableNames, take_bytes};
 use super::replication::{disconnected, failed, refused};
 use super::slot::Slot;
 use crate::error::{FailureKind, LoadError};
@@ -159,14 +159,20 @@ pub(super) struct Follower {
 }
 
 impl Follower {
-    pub(super) fn new(is_for_standby: bool, discardable: Option<Arc<AtomicU64>>) -> Follower {
-        Follower { is_for_standby, discardable, ..Follower::default() }
+    pub(super) fn new(is_for_standby: bool, discardable: Option<Arc<AtomicU64>>, names: TableNames) -> Follower {
+        Follower { decoder: Decoder::new(names), is_for_standby, discardable, ..Follower::default() }
     }
 
     fn accept(&mut self, tag: u8, body: &[u8]) -> Result<(), LogError> {
         match tag {
             b'd' => self.accept_data(body),
-            b'E' => Err(refused(parse_refusal(body), FailureKind::Disconnected)),
+            b'E' => Err(match parse_refusal(body) {
+                // The class of data exceptions. The server would fail at the same row again.
+                refusal if refusal.code.starts_with("22") => {
+                    LogError::Unreadable(format!("a row with the error {}", refusal.code))
+                }
+                refusal => refused(refusal, FailureKind::Disconnected),
+            }),
             b'c' | b'C' => Err(disconnected("the server has ended the stream")),
             // A notice, or the new value of a setting.
             b'N' | b'S' => Ok(()),
@@ -264,7 +270,7 @@ mod tests {
 
     #[test]
     fn progress_passes_the_fence_of_a_standby() {
-        assert!(keepalive(&mut Follower::new(true, None), 100).starts_with("[Commit("));
+        assert!(keepalive(&mut Follower::new(true, None, TableNames::default()), 100).starts_with("[Commit("));
     }
 
     #[test]

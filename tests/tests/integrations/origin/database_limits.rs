@@ -1,0 +1,112 @@
+//! The limits of an origin, as its database sees them. `benches/origin_overload.py` measures the answers in overload.
+
+use crate::origin::sql::{NAME, origins, rule, shop};
+use crate::origin::{WAIT_MAX, check_failure, start, stat, wait_for_reply};
+use larder_tests::database::{Database, DatabaseKind, DatabaseSession};
+use larder_tests::{FaultProxy, wait_long};
+
+/// The number of queries with `sleep` that the database runs for others.
+fn running(product: DatabaseKind, admin: &mut DatabaseSession) -> usize {
+    let query = match product {
+        DatabaseKind::Postgres => "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'",
+        _ => "SELECT 1 FROM information_schema.processlist WHERE state = 'User sleep'",
+    };
+    admin.rows(query).len()
+}
+
+fn url_through(proxy: &FaultProxy, shop: &Database) -> String {
+    shop.url().replace(&shop.address.to_string(), &proxy.address().to_string())
+}
+
+/// Each load gives up long before the database's own time limit.
+fn check_abandoned_queries(shop: &Database, query: &str) {
+    let fields = "connections = 2\ncircuit-breaker = 1000";
+    let mut node = start(&origins(shop, fields, &[rule("slow", query, "lease-time = '300ms'")]));
+    let mut admin = shop.connect();
+    let mut peak = 0;
+    let mut readers = Vec::new();
+    wait_long(WAIT_MAX, "twelve queries are sent", || {
+        let mut reader = node.connect();
+        reader.send(&format!("GET slow:{}", readers.len()));
+        readers.push(reader);
+        peak = peak.max(running(shop.product, &mut admin));
+        (stat(&mut node, "requests") >= 12 && peak > 0, format!("{peak} at once"))
+    });
+    assert!(peak <= 2, "{peak} queries at once");
+    wait_long(WAIT_MAX / 4, "all queries have ended", || {
+        (stat(&mut node, "pending") == 0 && running(shop.product, &mut admin) == 0, node.text("INFO origins"))
+    });
+}
+
+/// The proxy passes nothing on its open connections, and serves new ones.
+fn check_silent_failover(shop: &Database, sleep: &str) {
+    let old = FaultProxy::to(shop.address);
+    let front = FaultProxy::to(old.address());
+    let fields = format!("url = '{}'\ntimeout = '2s'\nconnections = 4", url_through(&front, shop));
+    let rules = [rule("p", NAME, ""), rule("w", &format!("SELECT 1 FROM products WHERE id = 1 AND {sleep}"), "")];
+    let mut node = start(&origins(shop, &fields, &rules));
+    wait_for_reply(&mut node, "MGET w:1 w:2 w:3", r#"["1", "1", "1"]"#);
+    assert!(front.open_connections() > 1);
+    front.set_target(shop.address);
+    old.stall();
+    check_failure(&mut node, "p:1", "timeout");
+    node.check("GET p:2", "tea");
+}
+
+/// `latin` has a column that cannot hold all characters.
+fn check_unfit_keys_and_long_rows(shop: &Database, url: &str, long: &str) {
+    let proxy = FaultProxy::to(shop.address);
+    let url = url.replace(&shop.address.to_string(), &proxy.address().to_string());
+    let rules = [
+        rule("n", "SELECT id FROM latin WHERE name = {id}", "bulk = 'SELECT name, id FROM latin WHERE name IN ({id})'"),
+        rule("rows", "SELECT id FROM latin", ""),
+        rule(
+            "long",
+            &format!("SELECT {long}"),
+            &format!("bulk = '''SELECT id, {} FROM latin WHERE id IN ({{id}})'''", long.replace("{id:int}", "id")),
+        ),
+    ];
+    let mut node = start(&origins(shop, &format!("url = '{url}'\nconnections = 1"), &rules));
+    for round in 0..5 {
+        node.check(&format!("GET n:日本{round}"), "nil");
+        node.check(&format!("MGET n:😀{round} n:zoë"), r#"[nil, "1"]"#);
+    }
+    assert_eq!(proxy.connections(), 1);
+    check_failure(&mut node, "rows:1", "type");
+    let peak = node.info_number("used_memory_peak");
+    let received = proxy.passed();
+    node.check_matches("MGET long:2 long:1", "ORIGIN too_large: *");
+    wait_for_reply(&mut node, "EXISTS long:1", "1");
+    assert!(proxy.passed() - received < 40 << 20, "the node has received the row");
+    assert!(node.info_number("used_memory_peak") < peak + (16 << 20));
+}
+
+const LATIN_ROWS: &str = "INSERT INTO latin VALUES (1, 'zoë'), (2, 'ann')";
+/// A row of 64 MiB for key 2.
+const LONG: &str = "concat('v', repeat('x', CASE WHEN {id:int} = 2 THEN 67108864 ELSE 0 END))";
+
+#[test]
+#[cfg_attr(any(missing = "postgres", missing = "initdb"), ignore = "needs postgres and initdb")]
+fn postgres() {
+    let shop = shop(DatabaseKind::Postgres);
+    check_abandoned_queries(&shop, "SELECT 1 FROM pg_sleep(3600)");
+    check_silent_failover(&shop, "pg_sleep(0.2) IS NOT NULL");
+    shop.execute("CREATE DATABASE west ENCODING 'LATIN1' TEMPLATE template0");
+    let (url, mut west) = shop.connect_to("west");
+    west.execute(&format!("CREATE TABLE latin (id INT PRIMARY KEY, name TEXT); {LATIN_ROWS}"));
+    check_unfit_keys_and_long_rows(&shop, &url, LONG);
+}
+
+#[test]
+#[cfg_attr(any(missing = "mariadbd", missing = "mariadb-install-db"), ignore = "needs mariadbd and mariadb-install-db")]
+fn mariadb() {
+    let shop = shop(DatabaseKind::MariaDb);
+    shop.execute("CREATE PROCEDURE slow(n INT) SELECT SLEEP(3600)");
+    check_abandoned_queries(&shop, "CALL slow({id:int})");
+    check_silent_failover(&shop, "SLEEP(0.2) = 0");
+    shop.execute("SET GLOBAL max_allowed_packet = 134217728");
+    shop.execute(&format!(
+        "CREATE TABLE latin (id INT PRIMARY KEY, name VARCHAR(9) CHARACTER SET latin1); {LATIN_ROWS}"
+    ));
+    check_unfit_keys_and_long_rows(&shop, &shop.url(), LONG);
+}

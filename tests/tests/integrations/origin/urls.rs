@@ -1,0 +1,56 @@
+//! A URL means what it means to its own client. `tests/clients/run database-urls` compares many more with the real clients.
+
+use crate::origin::sql::{NAME, origins, rule, shop};
+use crate::origin::{check_failure, start};
+use larder_tests::database::{Database, DatabaseKind};
+use larder_tests::{Launch, Node, free_address};
+
+fn start_with_url(shop: &Database, url: &str, query: &str) -> Node {
+    start(&origins(shop, &format!("url = '{url}'"), &[rule("p", query, "")]))
+}
+
+#[test]
+#[cfg_attr(any(missing = "postgres", missing = "initdb"), ignore = "needs postgres and initdb")]
+fn postgres() {
+    let shop = shop(DatabaseKind::Postgres);
+    shop.execute(
+        "CREATE SCHEMA eu; CREATE TABLE eu.products AS SELECT id, 'eu' AS name FROM products;
+         CREATE SCHEMA \"EU\"; CREATE TABLE \"EU\".products AS SELECT id, 'upper' AS name FROM products",
+    );
+    let url = shop.url();
+    let address = shop.address.to_string();
+    let after_dead_host = url.replace(&address, &format!("{},{address}", free_address()));
+    for (url, expected) in [
+        (format!("{url}?schema=EU&connection_limit=5"), "upper"),
+        (format!("jdbc:{url}?currentSchema=EU,public"), "eu"),
+        (format!("{url}?search_path=eu"), "eu"),
+        (format!("{after_dead_host}?target_session_attrs=read-write"), "honey"),
+        (format!("{after_dead_host}?target_session_attrs=prefer-standby"), "honey"),
+    ] {
+        assert_eq!(start_with_url(&shop, &url, NAME).text("GET p:1"), expected, "{url}");
+    }
+    check_failure(
+        &mut start_with_url(&shop, &format!("{url}?target_session_attrs=standby"), NAME),
+        "p:1",
+        "unreachable",
+    );
+    for (fields, error) in [
+        (format!("url = '{url}?shema=eu'"), "the option shema of the URL is unknown"),
+        (format!("url = '{after_dead_host}'\ncapture = true"), "a URL must lead to one server"),
+    ] {
+        let output = Launch::new().args(&format!("origins check {}", origins(&shop, &fields, &[]))).run();
+        assert!(!output.status.success() && output.stdout.contains(error), "{output:?}");
+    }
+}
+
+#[test]
+#[cfg_attr(any(missing = "mariadbd", missing = "mariadb-install-db"), ignore = "needs mariadbd and mariadb-install-db")]
+fn mariadb() {
+    let shop = shop(DatabaseKind::MariaDb);
+    let url = format!("jdbc:mysql://{}/shop?user=shop&useUnicode=true", shop.address);
+    start_with_url(&shop, &url, "SELECT SUBSTRING_INDEX(CURRENT_USER(), '@', 1)").check("GET p:1", "shop");
+    let either = "SELECT name FROM products WHERE id = {id:int} AND (cents = 1 || cents = 499)";
+    start_with_url(&shop, &shop.url().replace("mysql:", "mysql2:"), either).check("GET p:1", "honey");
+    let url = format!("{}?sql_mode=PIPES_AS_CONCAT&timezone=+02:00", shop.url());
+    start_with_url(&shop, &url, "SELECT 'at ' || @@time_zone").check("GET p:1", "at +02:00");
+}
