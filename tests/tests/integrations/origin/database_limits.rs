@@ -38,6 +38,28 @@ fn check_abandoned_queries(shop: &Database, query: &str) {
     });
 }
 
+fn check_query_that_catches_its_cancel(shop: &Database) {
+    shop.execute(
+        "CREATE TABLE released (at INT); CREATE FUNCTION stubborn() RETURNS INT LANGUAGE plpgsql AS $$ BEGIN
+         WHILE NOT EXISTS (SELECT FROM released) LOOP
+           BEGIN PERFORM pg_sleep(5); EXCEPTION WHEN query_canceled THEN NULL; END;
+         END LOOP; RETURN 1; END $$",
+    );
+    let fields = "connections = 1\ntimeout = '300ms'\ncircuit-breaker = 1000";
+    let mut node = start(&origins(shop, fields, &[rule("slow", "SELECT stubborn()", "")]));
+    let mut admin = shop.connect();
+    let mut key = 0;
+    wait_long(WAIT_MAX, "the server has been asked twice about the query", || {
+        key += 1;
+        node.call(&format!("GET slow:{key}"));
+        assert!(running(shop.product, &mut admin) <= 1);
+        let log = std::fs::read_to_string(shop.log()).unwrap();
+        (log.matches("pid <> pg_backend_pid()").count() >= 2, node.log())
+    });
+    shop.execute("INSERT INTO released VALUES (1)");
+    wait_for_reply(&mut node, "GET slow:last", r#""1""#);
+}
+
 /// The proxy passes nothing on its open connections, and serves new ones.
 fn check_silent_failover(shop: &Database, sleep: &str) {
     let old = FaultProxy::to(shop.address);
@@ -90,6 +112,7 @@ const LONG: &str = "concat('v', repeat('x', CASE WHEN {id:int} = 2 THEN 67108864
 fn postgres() {
     let shop = shop(DatabaseKind::Postgres);
     check_abandoned_queries(&shop, "SELECT 1 FROM pg_sleep(3600)");
+    check_query_that_catches_its_cancel(&shop);
     check_silent_failover(&shop, "pg_sleep(0.2) IS NOT NULL");
     shop.execute("CREATE DATABASE west ENCODING 'LATIN1' TEMPLATE template0");
     let (url, mut west) = shop.connect_to("west");
@@ -103,6 +126,16 @@ fn mariadb() {
     let shop = shop(DatabaseKind::MariaDb);
     shop.execute("CREATE PROCEDURE slow(n INT) SELECT SLEEP(3600)");
     check_abandoned_queries(&shop, "CALL slow({id:int})");
+    shop.execute(
+        "CREATE PROCEDURE meddle() BEGIN SET time_zone = '+09:00'; SET SESSION TRANSACTION READ WRITE; SELECT 'done'; END",
+    );
+    let rules = [rule("m", "CALL meddle()", ""), rule("s", "SELECT concat(@@time_zone, ' ', @@read_only_name)", "")];
+    let version = shop.connect().rows("SHOW VARIABLES LIKE 'transaction_read_only'");
+    let name = if version.is_empty() { "tx_read_only" } else { "transaction_read_only" };
+    let mut node = start(&origins(&shop, "connections = 1", &rules.map(|it| it.replace("read_only_name", name))));
+    node.check("GET m:1", "done");
+    let settings = node.text("GET s:1");
+    assert!(["+00:00 1", "+00:00 ON"].contains(&settings.as_str()), "{settings}");
     check_silent_failover(&shop, "SLEEP(0.2) = 0");
     shop.execute("SET GLOBAL max_allowed_packet = 134217728");
     shop.execute(&format!(

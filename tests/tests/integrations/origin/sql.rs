@@ -212,7 +212,7 @@ fn check_connection_failures(shop: &Database) {
     // The server has no certificate.
     check_failure(&mut start(&origins(shop, "ca-file = 'password'", &rules)), "p:1", "tls");
     shop.folder.write("password", "wrong-sesame");
-    shop.folder.write("url", &format!("{}?application_name=sesame", shop.url()));
+    shop.folder.write("url", &format!("{}?connection_limit=sesame", shop.url()));
     let mut node =
         Node::start_with(&[("--origins", &origins(shop, "url-file = 'url'", &rules)), ("--loglevel", "debug")]);
     shop.folder.write("password", PASSWORD);

@@ -191,7 +191,7 @@ fn a_security_option_that_cannot_be_honoured_stops_the_start() {
         ("postgres", "channel_binding", "yes"),
         ("postgres", "require_auth", "md5,!none"),
         ("postgres", "sslMode", "require"),
-        ("mysql", "ssl_mode", "REQUIRED"),
+        ("mysql", "sslaccept", "any"),
         ("mysql", "useSSL", "true"),
     ] {
         let launch =

@@ -147,7 +147,7 @@ fn mariadb() {
             ("SELECT g, h, i, j FROM t", r#"{"g":257,"h":2026,"i":"x,y","j":-0.0000000001}"#),
             ("SELECT k FROM t", "2026-01-02T03:04:05.000006Z"),
             ("SELECT a FROM z", "0.50"),
-            ("SELECT 'rows: ' || count (*) FROM z", "rows: 1"),
+            ("SELECT concat('rows: ', count (*)) FROM z", "rows: 1"),
             ("CALL echo({id:int})", "call 1"),
         ],
     );

@@ -23,7 +23,8 @@ fn postgres() {
     for (url, expected) in [
         (format!("{url}?schema=EU&connection_limit=5"), "upper"),
         (format!("jdbc:{url}?currentSchema=EU,public"), "eu"),
-        (format!("{url}?search_path=eu"), "eu"),
+        (format!("{url}?search_path=eu&ssl=prefer&uselibpqcompat=true"), "eu"),
+        (format!("{}?host={}&host={address}", url.replace(&address, ""), free_address()), "honey"),
         (format!("{after_dead_host}?target_session_attrs=read-write"), "honey"),
         (format!("{after_dead_host}?target_session_attrs=prefer-standby"), "honey"),
     ] {
@@ -36,11 +37,17 @@ fn postgres() {
     );
     for (fields, error) in [
         (format!("url = '{url}?shema=eu'"), "the option shema of the URL is unknown"),
+        (format!("url = '{url}?options=-c%20TimeZone%3DAsia/Tokyo'"), "the option timezone of the URL must be UTC"),
         (format!("url = '{after_dead_host}'\ncapture = true"), "a URL must lead to one server"),
     ] {
         let output = Launch::new().args(&format!("origins check {}", origins(&shop, &fields, &[]))).run();
         assert!(!output.status.success() && output.stdout.contains(error), "{output:?}");
     }
+    shop.execute("CREATE ROLE guest");
+    let list = rule("l", "SELECT name FROM products WHERE id = {id:int} ORDER BY name LIMIT 5", "as = 'rows'");
+    let file = origins(&shop, &format!("url = '{url}?role=guest'"), &[list]);
+    let output = Launch::new().args(&format!("origins check {file}")).run();
+    assert!(!output.status.success() && output.stdout.contains("permission denied"), "{output:?}");
 }
 
 #[test]
@@ -51,6 +58,8 @@ fn mariadb() {
     start_with_url(&shop, &url, "SELECT SUBSTRING_INDEX(CURRENT_USER(), '@', 1)").check("GET p:1", "shop");
     let either = "SELECT name FROM products WHERE id = {id:int} AND (cents = 1 || cents = 499)";
     start_with_url(&shop, &shop.url().replace("mysql:", "mysql2:"), either).check("GET p:1", "honey");
+    let url = format!("{}?timezone=Z&encoding=latin1&collation=latin1_bin&unix_socket=/none", shop.url());
+    start_with_url(&shop, &url, "SELECT concat(char_length({id}), @@time_zone)").check("GET p:é", "1+00:00");
     let url = format!("{}?sql_mode=PIPES_AS_CONCAT&timezone=+02:00", shop.url());
     start_with_url(&shop, &url, "SELECT 'at ' || @@time_zone").check("GET p:1", "at +02:00");
 }

@@ -11,7 +11,7 @@ use percent_encoding::percent_decode_str;
 pub(super) type FollowedOptions = &'static [&'static [&'static str]];
 
 /// Options for the pools, timeouts, caches and conversions of other clients. In lower case, and without `_` and `-`.
-const HARMLESS: &str = "advisorylocks allowmultiqueries allowpublickeyretrieval assumeminserverversion autocommit \
+const HARMLESS: &str = "advisorylocks allowmultiqueries allowpublickeyretrieval applicationname assumeminserverversion autocommit \
     autoreconnect autosave binaryparameters binarytransfer cacheprepstmts cacheresultsetmetadata \
     cacheserverconfiguration characterencoding charset checkouttimeout clientencoding compress connectionlimit \
     connectiontimezone connhealthchecks connmaxage createdatabaseifnotexist datestrings defaultfetchsize \
@@ -25,8 +25,21 @@ const HARMLESS: &str = "advisorylocks allowmultiqueries allowpublickeyretrieval 
     rewritebatchedstatements scrammaxiterations serversidebinding servertimezone serverversion sockettimeout statementcachecapacity \
     statementcachesize statementlimit statementtimeout strict stringtype supa supportbignumbers tcpkeepalive \
     tcpnodelay tcpusertimeout timeout tinyint1isbit usecompression usecursorfetch uselegacydatetimecode \
-    uselocalsessionstate useserverprepstmts useunicode waitforconnections waittimeout writetimeout \
+    uselibpqcompat uselocalsessionstate useserverprepstmts useunicode waitforconnections waittimeout writetimeout \
     zerodatetimebehavior";
+
+/// What other clients write for an `sslmode`.
+const TLS_MODES: &[(&str, &str, &str)] = &[
+    ("ssl", r#"{"rejectUnauthorized":true}"#, "verify-full"),
+    ("ssl", r#"{"rejectUnauthorized":false}"#, "require"),
+    ("ssl", "disable", "disable"),
+    ("ssl", "prefer", "prefer"),
+    ("ssl", "require", "require"),
+    ("ssl", "verify-ca", "verify-ca"),
+    ("ssl", "verify-full", "verify-full"),
+    ("sslaccept", "strict", "verify-full"),
+    ("sslmode", "no-verify", "require"),
+];
 
 /// An unknown option is about security if its name contains one of these. [`TlsSettings`](super::tls::TlsSettings) judges it.
 const SECURITY_WORDS: &[&str] =
@@ -66,12 +79,28 @@ impl DatabaseUrl {
         }
         for (name, text) in split_options(pieces.query) {
             let name = decode(name).ok_or(OriginFileProblem::Url)?;
+            // It may be the rest of a password with `&`, which no error may show.
+            let follows_password = found.options.last().is_some_and(|(last, _)| last == "password");
+            if follows_password && pieces.query.split('&').any(|option| option == name) && name != "ssl" {
+                return Err(OriginFileProblem::Url);
+            }
             let keeps_plus = !has_form_encoding && WITH_PLUS.contains(&followed_name(&name, followed).unwrap_or(&name));
             let value = decode(&text.replace('+', if keeps_plus { "+" } else { " " }));
             found.add(&name, value.ok_or(OriginFileProblem::Url)?, followed)?;
         }
         found.options.extend(login);
+        found.join_hosts_with_ports();
         Ok(found)
+    }
+
+    /// SQLAlchemy names several servers as `host=one:5432&host=two:5432`.
+    fn join_hosts_with_ports(&mut self) {
+        let named = self.options.iter().filter(|(name, _)| name == "host").map(|(_, value)| split_port(value));
+        let (hosts, ports): (Vec<&str>, Vec<&str>) = named.filter(|(_, port)| port.parse::<u16>().is_ok()).unzip();
+        if !hosts.is_empty() {
+            let joined = [("host".to_owned(), hosts.join(",")), ("port".to_owned(), ports.join(","))];
+            self.options.extend(joined);
+        }
     }
 
     pub(super) fn add(
@@ -81,7 +110,9 @@ impl DatabaseUrl {
         followed: FollowedOptions,
     ) -> Result<(), OriginFileProblem> {
         let plain = name.to_ascii_lowercase().replace(['_', '-'], "");
-        if let Some(own_name) = followed_name(name, followed) {
+        if let Some((.., mode)) = TLS_MODES.iter().find(|row| row.0 == name && row.1 == value) {
+            self.options.push(("sslmode".to_owned(), (*mode).to_owned()));
+        } else if let Some(own_name) = followed_name(name, followed) {
             self.options.push((own_name.to_owned(), value));
         } else if !is_option_name(name) {
             return Err(OriginFileProblem::Url);

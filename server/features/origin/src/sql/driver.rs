@@ -92,6 +92,15 @@ impl SqlConnection {
         }
     }
 
+    /// Asks the server, in another connection to `address`, whether it still works on the statement.
+    pub(super) async fn is_running(&mut self, address: &Address) -> Result<bool, SqlError> {
+        match (self, address) {
+            (SqlConnection::Postgres(session), Address::Postgres(it)) => session.connection().is_running(it).await,
+            (SqlConnection::MySql(session), _) => session.is_running().await,
+            _ => Ok(false),
+        }
+    }
+
     /// Discards the rest of an answer, until the server has ended the statement or the connection fails.
     pub(super) async fn drain(&mut self) {
         match self {

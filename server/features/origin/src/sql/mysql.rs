@@ -41,6 +41,7 @@ pub(super) struct MySqlSession {
     address: Arc<MySqlAddress>,
     connection: MySqlConnection,
     server_name: Option<Vec<u8>>,
+    timeout: Duration,
     /// Whether the last statement was a `CALL`, which may have left a transaction open if it has not run to its end.
     has_called: bool,
     decoder: Decoder,
@@ -60,7 +61,7 @@ impl MySqlSession {
         let mut connection = MySqlConnection::open(address).await?;
         let is_mariadb = set_up_mysql(&mut connection, timeout).await?;
         let zone_suffix = match address.time_zone.as_str() {
-            "+00:00" | "UTC" => "Z",
+            "+00:00" => "Z",
             offset if offset.starts_with(['+', '-']) => offset,
             // The offset of a named zone depends on the date.
             _ => "",
@@ -70,19 +71,34 @@ impl MySqlSession {
             address: address.clone(),
             server_name: server_name(&mut connection).await?,
             connection,
+            timeout,
             has_called: false,
             decoder,
             forgotten: Instant::now(),
         })
     }
 
-    /// Ends the running statement from another connection. On another server, its id would name someone else's.
+    /// Ends the running statement.
     pub(super) async fn cancel(&mut self) -> Result<(), SqlError> {
+        self.ask_about(&format!("KILL QUERY {}", self.connection.id)).await.map(drop)
+    }
+
+    /// Whether the server still works on the statement.
+    pub(super) async fn is_running(&mut self) -> Result<bool, SqlError> {
+        let query = format!(
+            "SELECT 1 FROM information_schema.processlist WHERE id = {} AND command <> 'Sleep'",
+            self.connection.id
+        );
+        Ok(!self.ask_about(&query).await?.is_empty())
+    }
+
+    /// Runs a statement with this connection's id in another one. On another server, the id would name someone else's.
+    async fn ask_about(&mut self, text: &str) -> Result<Vec<MySqlRow>, SqlError> {
         let mut other = self.connection.open_another(&self.address).await?;
         if server_name(&mut other).await? != self.server_name {
             return Err(SqlError::Connection("the address leads to another server".to_owned()));
         }
-        other.rows(&format!("KILL QUERY {}", self.connection.id)).await.map(drop)
+        other.rows(text).await
     }
 
     pub(super) async fn drain(&mut self) {
@@ -99,11 +115,25 @@ impl MySqlSession {
         statement: &Statement<'_>,
         sink: RowSink<'_>,
     ) -> Result<QueryOutcome, LoadError> {
+        self.has_called = statement.is_utility();
+        let outcome = self.run(statement, sink).await?;
+        if self.has_called {
+            self.restore_session().await.map_err(query_error)?;
+        }
+        Ok(outcome)
+    }
+
+    /// Undoes what a procedure may have done to the transaction and to the settings that loads rely on.
+    async fn restore_session(&mut self) -> Result<(), SqlError> {
+        self.connection.rows(&format!("SET {}", self.address.zone_and_names)).await?;
+        set_up_mysql(&mut self.connection, self.timeout).await.map(drop)
+    }
+
+    async fn run(&mut self, statement: &Statement<'_>, sink: RowSink<'_>) -> Result<QueryOutcome, LoadError> {
         if self.forgotten.elapsed() > DEFINITION_AGE_MAX {
             self.decoder.is_json.clear();
             self.forgotten = Instant::now();
         }
-        self.has_called = statement.is_utility();
         loop {
             let mut columns = Vec::new();
             let mut held = HeldRows::default();

@@ -23,7 +23,7 @@ const AGE_MAX: Duration = Duration::from_secs(300);
 const PATIENCE: Duration = Duration::from_millis(10);
 /// The first pause before a query is cancelled again. It doubles. A server ignores the request between two statements.
 const CANCEL_PAUSE: Duration = Duration::from_millis(200);
-/// A server that is silent for this long after its own time limit is gone.
+/// A server that is silent for this long after its own time limit is gone, unless it lists the query as running.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 
 pub(super) struct Pool {
@@ -162,12 +162,13 @@ impl Drop for Loan<'_> {
         }
         let may_keep = self.state == LoanState::Failed { is_of_data: true };
         let limit = self.since + self.pool.timeout;
+        let address = self.pool.address.clone();
         // Without a runtime, the node is stopping.
         let Ok(runtime) = Handle::try_current() else { return };
         runtime.spawn(async move {
             if timeout(PATIENCE, pooled.connection.drain()).await.is_err() {
                 // The connection is closed afterwards, since a late request could cancel its next query.
-                stop(&mut pooled.connection, limit).await;
+                stop(&mut pooled.connection, &address, limit).await;
             } else if may_keep && pooled.connection.is_idle() {
                 idle.lock().add(pooled);
             }
@@ -177,7 +178,7 @@ impl Drop for Loan<'_> {
 }
 
 /// Cancels a query, and waits for its end. The server would end it by itself at `limit`.
-async fn stop(connection: &mut SqlConnection, limit: Instant) {
+async fn stop(connection: &mut SqlConnection, address: &Address, limit: Instant) {
     let mut silent_until = limit.max(Instant::now()) + SILENCE_MAX;
     let mut pause = CANCEL_PAUSE;
     while Instant::now() < silent_until {
@@ -191,5 +192,11 @@ async fn stop(connection: &mut SqlConnection, limit: Instant) {
             return;
         }
         pause = SILENCE_MAX.min(pause * 2);
+        // A query may catch the request, or be stuck on a disk.
+        if Instant::now() >= silent_until
+            && matches!(timeout(SILENCE_MAX, connection.is_running(address)).await, Ok(Ok(true)))
+        {
+            silent_until = Instant::now() + SILENCE_MAX;
+        }
     }
 }

@@ -129,10 +129,10 @@ impl PostgresSession {
         }
     }
 
-    /// A query reports its columns only with a row. This join has one row of NULLs, and the planner drops the statement from it.
+    /// A query reports its columns only with a row. This join has one row of NULLs, and the statement's rights are checked without a run.
     pub(super) async fn describe(&mut self, statement: &Statement<'_>) -> Result<Vec<ResultColumn>, LoadError> {
         let inner = without_semicolon(&statement.text);
-        let text = format!("SELECT q.* FROM (SELECT) one LEFT JOIN ({inner}\n) q ON false");
+        let text = format!("SELECT q.* FROM (SELECT) one LEFT JOIN (SELECT * FROM ({inner}\n) s LIMIT 0) q ON true");
         let parameters = statement.parameters.iter().map(|it| Parameter { values: Vec::new(), ..*it }).collect();
         match self.query(&Statement { text, parameters, ..*statement }, &mut |_: Row<'_>| Ok(())).await? {
             QueryOutcome::Ran(columns) => Ok(columns),

@@ -32,6 +32,7 @@ const HARMLESS: &[&str] = &[
     "requiressl=false",
     "ssl=0",
     "ssl=false",
+    "sslaccept=accept_invalid_certs",
     "sslcompression=1",
     "sslnegotiation=direct",
     "tls=false",

@@ -13,11 +13,13 @@ const SQL_MODE: &str = "IGNORE_SPACE";
 const FOLLOWED: FollowedOptions = &[
     &["host"],
     &["port"],
-    &["socket", "unix_socket", "socketPath", "localSocket"],
+    &["socket", "socketPath", "localSocket"],
+    &["unix_socket"],
     &["user", "username"],
     &["password"],
     &["dbname", "database", "db"],
-    &["charset", "encoding"],
+    &["charset"],
+    &["encoding"],
     &["collation", "connectionCollation"],
     &["timezone", "time-zone"],
     &["sql_mode"],
@@ -37,6 +39,8 @@ pub(in crate::sql) struct MySqlAddress {
     pub(in crate::sql) database: Option<String>,
     pub(in crate::sql) charset: String,
     pub(super) time_zone: String,
+    /// The assignments of the time zone and the character set.
+    pub(super) zone_and_names: String,
     /// The first statements of each session: those of the URL, and then the node's own.
     pub(super) settings: Vec<String>,
     /// How many statements a connection keeps prepared.
@@ -56,7 +60,13 @@ fn literal(text: &str) -> String {
 
 impl MySqlAddress {
     pub(in crate::sql) fn options(url: &str) -> Result<DatabaseUrl, OriginFileProblem> {
-        DatabaseUrl::parse(url, FOLLOWED)
+        let mut found = DatabaseUrl::parse(url, FOLLOWED)?;
+        for (name, _) in &mut found.options {
+            if name == "socket" && url.starts_with("mysql2:") {
+                "unix_socket".clone_into(name);
+            }
+        }
+        Ok(found)
     }
 
     /// `password` overrides that of the URL.
@@ -68,23 +78,37 @@ impl MySqlAddress {
         let names = url.text("host").unwrap_or_else(|| "localhost".to_owned());
         let mut hosts = Vec::new();
         for (name, port) in names.split(',').zip(ports(url.text("port"), names.split(',').count(), 3306)?) {
-            let path = url.text("socket").or_else(|| name.starts_with('/').then(|| name.to_owned()));
+            // Prisma may put the path in parentheses. The drivers of Rails and Django use it only for `localhost`.
+            let path = url.text("socket").map(|path| path.trim_matches(['(', ')']).to_owned());
+            let path = path.or(if name == "localhost" { url.text("unix_socket") } else { None });
+            let path = path.or_else(|| name.starts_with('/').then(|| name.to_owned()));
             let socket =
                 path.map_or_else(|| SocketAddress::Tcp(name.to_owned(), port), |it| SocketAddress::Unix(it.into()));
             let name = if name.starts_with('/') { "localhost" } else { name };
             let server_name = url.text("tls-sni-servername").unwrap_or_else(|| name.to_owned());
             hosts.push(MySqlHost { tls: tls.for_mysql(socket.host())?, socket, server_name });
         }
-        let charset = url.text("charset").unwrap_or_else(|| "utf8mb4".to_owned());
-        let time_zone = url.text("timezone").unwrap_or_else(|| "+00:00".to_owned());
+        // Rails converts texts from and to its `encoding`. Here the server does that.
+        let charset = url.text("charset").or(url.text("encoding").filter(|name| name.starts_with("utf8")));
+        let charset = charset.unwrap_or_else(|| "utf8mb4".to_owned());
+        if !charset.to_ascii_lowercase().starts_with("utf8") {
+            tls.warnings.push(format!(
+                "with charset={charset} in the URL, keys and values pass as the bytes that the columns have; remove \
+                 it, unless the application stores UTF-8 in {charset} columns"
+            ));
+        }
+        let time_zone = match url.text("timezone").as_deref() {
+            // A server knows the name `UTC` only if its tables of zones are filled. The other two are those of Node.js.
+            None | Some("UTC" | "utc" | "Z" | "local") => "+00:00".to_owned(),
+            Some(zone) => zone.to_owned(),
+        };
         let mut settings = statements_of(url)?;
+        // A collation of another character set belongs to an `encoding` that is not followed.
+        let collation = url.text("collation").filter(|name| name.starts_with("utf8") || url.text("charset").is_some());
+        let collation = collation.map(|name| format!(" COLLATE {}", literal(&name))).unwrap_or_default();
+        let zone_and_names = format!("time_zone = {}, NAMES {}{collation}", literal(&time_zone), literal(&charset));
         // Without the subquery, ProxySQL would misread the first assignment.
-        settings.push(format!(
-            "SET sql_mode = (SELECT CONCAT(@@sql_mode, ',{SQL_MODE}')), time_zone = {}, NAMES {}{}",
-            literal(&time_zone),
-            literal(&charset),
-            url.text("collation").map(|name| format!(" COLLATE {}", literal(&name))).unwrap_or_default()
-        ));
+        settings.push(format!("SET sql_mode = (SELECT CONCAT(@@sql_mode, ',{SQL_MODE}')), {zone_and_names}"));
         let capacity = url.text("statement-cache-capacity").map_or(Ok(100), |it| it.parse::<usize>());
         Ok(MySqlAddress {
             hosts: HostList::new(hosts, url)?,
@@ -93,6 +117,7 @@ impl MySqlAddress {
             database: url.text("dbname"),
             charset,
             time_zone,
+            zone_and_names,
             settings,
             prepared_max: capacity.map_err(|_| invalid("statement-cache-capacity", "must be a number"))?,
         })

@@ -172,7 +172,14 @@ fn settings(url: &DatabaseUrl) -> Result<Vec<(String, String)>, OriginFileProble
     for name in ["role", "timezone"] {
         settings.extend(url.text(name).map(|value| (name.to_owned(), value)));
     }
-    if settings.iter().any(|(name, zone)| is_zone(name) && !zone.eq_ignore_ascii_case("UTC")) {
+    let mut all: Vec<(&str, &str)> = settings.iter().map(|(name, value)| (&**name, &**value)).collect();
+    all.extend(url.group("options"));
+    for (_, flags) in url.options.iter().filter(|(name, _)| name == "options") {
+        let assignments = flags.split(' ').map(|flag| flag.trim_start_matches("-c").trim_start_matches("--"));
+        all.extend(assignments.filter_map(|it| it.split_once('=')));
+    }
+    let is_utc = |zone: &str| ["UTC", "Etc/UTC", "GMT"].iter().any(|it| zone.eq_ignore_ascii_case(it));
+    if all.iter().any(|(name, zone)| is_zone(name) && !is_utc(zone)) {
         return Err(invalid(
             "timezone",
             "must be UTC, which loads use; remove it, and write AT TIME ZONE in the query",

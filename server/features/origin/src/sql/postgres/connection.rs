@@ -175,6 +175,20 @@ impl PostgresConnection {
         Ok(())
     }
 
+    /// Whether the server still works on the request. Behind a pooler, the process has another id, and is not found.
+    pub(in crate::sql) async fn is_running(&mut self, address: &PostgresAddress) -> Result<bool, SqlError> {
+        let Some(pid) = self.cancel_key.first_chunk().copied().map(i32::from_be_bytes) else { return Ok(false) };
+        let startup = startup_message(address, &[("application_name", address.application_name.as_str())]);
+        let mut other = Box::pin(PostgresConnection::open_host(&address.user, &self.route.0, &startup)).await?;
+        let query = format!(
+            "SELECT 1 FROM pg_stat_activity WHERE pid = {pid} AND state = 'active' AND pid <> pg_backend_pid() \
+             AND wait_event_type IS DISTINCT FROM 'Client'"
+        );
+        let rows = other.rows(&query).await?;
+        other.close().await;
+        Ok(!rows.is_empty())
+    }
+
     /// Reads until the server has ended the request, or the connection fails.
     pub(in crate::sql) async fn drain(&mut self) {
         while let Err(SqlError::Refused(_)) = self.skip_answer().await {}

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Without a limit of the server, a transaction may hold this many times `max_wal_size`.
 const WAL_SIZE_FACTOR: u64 = 2;
-pub(super) const LIMIT_REMEDY: &str = "ALTER SYSTEM SET max_slot_wal_keep_size = '10GB'; SELECT pg_reload_conf();";
+pub(super) const LIMIT_REMEDY: &str = "ALTER SYSTEM SET max_slot_wal_keep_size = '10GB';\nSELECT pg_reload_conf();";
 /// The processes with the oldest transactions that have written.
 pub(super) const OLDEST_WRITERS: &str =
     "SELECT coalesce(string_agg(pid::text, ', '), 'none; see pg_prepared_xacts') FROM
