@@ -318,6 +318,11 @@ impl<'a> Analyzer<'a> {
         self.dialect == Dialect::Mysql
     }
 
+    /// Whether a row that begins to pass a filter, or moves in a list, tells its keys. MySQL may log only the changed columns.
+    fn logs_new_rows(&self, relation: &Relation) -> bool {
+        !self.is_mysql() || relation.logs_old_rows
+    }
+
     fn add_node(&mut self, equality: Equality, column: Option<(usize, String)>) -> usize {
         self.nodes.push(Node {
             equality,

@@ -262,7 +262,7 @@ impl Effects {
             return self.add_all(dependent, WideCause::Anything);
         }
         if self.digests.contains_key(&dependent) {
-            return self.add_digests(dependent, digest_of(&selection));
+            return self.add_as_digests(dependent, [selection]);
         }
         let own = self.partial.entry(dependent).or_default();
         let count = own.len();
@@ -275,9 +275,17 @@ impl Effects {
             && let Some(largest) = self.partial.iter().max_by_key(|(_, it)| it.bytes).map(|(dependent, _)| *dependent)
         {
             let selections = self.take_partial(largest);
-            self.add_digests(largest, selections.into_affected().filter_map(|selection| digest_of(&selection)));
+            self.add_as_digests(largest, selections.into_affected());
         }
         is_new
+    }
+
+    /// Returns whether any is new.
+    fn add_as_digests(&mut self, dependent: usize, selections: impl IntoIterator<Item = Affected>) -> bool {
+        match selections.into_iter().map(|selection| digest_of(&selection)).collect::<Option<Vec<u32>>>() {
+            Some(digests) => self.add_digests(dependent, digests),
+            None => self.add_all(dependent, WideCause::TooManyKeys),
+        }
     }
 
     /// Returns whether any is new.

@@ -45,12 +45,18 @@ impl SortColumn {
     /// The SQL for the rank of a value. Without ranks it is 0, which only shows that a list is full.
     pub(crate) fn rank_sql(&self, dialect: Dialect, value: &str) -> String {
         if !self.has_rank(dialect) {
-            "0".to_owned()
-        } else if self.spelling == Spelling::Integer {
-            value.to_owned()
-        } else {
-            format!("CASE WHEN isfinite({value}) THEN floor(extract(epoch FROM {value}) * 1000)::int8 END")
+            return "0".to_owned();
         }
+        let rank = match self.spelling {
+            Spelling::Integer => value.to_owned(),
+            _ => format!("CASE WHEN isfinite({value}) THEN floor(extract(epoch FROM {value}) * 1000)::int8 END"),
+        };
+        if !self.has_nulls_first {
+            return rank;
+        }
+        // A list that ends among the leading NULLs ends before every value.
+        let first = if self.is_descending { i64::MAX } else { -i64::MAX };
+        format!("CASE WHEN {value} IS NULL THEN {first} ELSE {rank} END")
     }
 
     /// The least and the greatest edge of the lists that end before a value in the log.

@@ -188,10 +188,13 @@ enum TagEffect {
 /// one by one.
 type TagGroup = (usize, TagEffect, usize);
 
+/// One for each change of a tag, if it has any.
+type Exemptions<'a> = Vec<Option<&'a Arc<Exemption>>>;
+
 /// Up to `reloads_max` keys are loaded again for their tags.
 fn plan_changes(engine: &Engine, changes: &[(usize, Change)], reloads_max: usize) -> Vec<(usize, Action)> {
     let mut actions = Vec::new();
-    let mut tags: BTreeMap<TagGroup, BTreeMap<&[u8], Vec<Option<&Arc<Exemption>>>>> = BTreeMap::new();
+    let mut tags: BTreeMap<TagGroup, BTreeMap<&[u8], Exemptions<'_>>> = BTreeMap::new();
     let mut seen = HashSet::with_capacity(changes.len());
     for (db, change) in changes.iter().filter(|change| seen.insert(*change)) {
         let (db, name) = (*db, change.name().as_bytes());

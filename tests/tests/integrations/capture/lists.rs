@@ -45,7 +45,20 @@ fn check_pages(product: DatabaseKind) {
     let owner = "[[rule]]\npattern = 'o:{tenant:int}:{id:int}'\norigin = 'shop'\nttl = '1h'\nquery = '''SELECT u.name FROM issues i \
                  JOIN users u ON u.id = i.owner WHERE i.id = {id} AND i.deleted IS NULL AND u.tenant = {tenant} AND i.tenant = {tenant}'''\n";
     shop.execute("ALTER TABLE issues ADD tenant INT DEFAULT 7");
-    let rules = [list("l", &format!("{latest} LIMIT 1 OFFSET 1")), list("c", counted), owner.to_owned()];
+    // Each database puts NULL first in one direction.
+    let direction = if product == DatabaseKind::Postgres { "DESC" } else { "ASC" };
+    let rules = [
+        list("l", &format!("{latest} LIMIT 1 OFFSET 1")),
+        list("c", counted),
+        list("top", "SELECT title AS t FROM issues WHERE id > {id:int} ORDER BY id DESC LIMIT 1"),
+        list(
+            "n",
+            &format!(
+                "SELECT title AS t FROM issues WHERE project = {{id:int}} ORDER BY deleted {direction}, id LIMIT 1"
+            ),
+        ),
+        owner.to_owned(),
+    ];
     let node = &mut start_node(&capturing_origins(&shop, "", &rules));
     let steps = [
         ("UPDATE issues SET title = 'x' WHERE id IN (1000, 2000, 396000)", ""),
@@ -71,6 +84,16 @@ fn check_pages(product: DatabaseKind) {
         ("UPDATE users SET tenant = 8 WHERE id = 2", "o:7:1000=nil"),
     ];
     check_steps(&shop, node, "o:7:1000 o:7:2000", &steps);
+    let steps = [
+        ("UPDATE issues SET title = 'z' WHERE id = 20000; DELETE FROM issues WHERE id = 21000", ""),
+        ("INSERT INTO issues VALUES (400001, 1, 1, NULL, 'top', 5, 7)", r#"top:0=[{"t":"top"}]"#),
+    ];
+    check_steps(&shop, node, "top:0", &steps);
+    let steps = [
+        ("UPDATE issues SET deleted = 3 WHERE id = 23000; DELETE FROM issues WHERE id = 25000", ""),
+        ("UPDATE issues SET title = 'first' WHERE id = 1000", r#"n:2=[{"t":"first"}]"#),
+    ];
+    check_steps(&shop, node, "n:2", &steps);
     assert_eq!([stat(node, "wide_loads"), stat(node, "capture_wide_invalidations")], [0, 0], "{}", node.log());
 }
 
@@ -140,7 +163,7 @@ fn a_count_that_needs_old_rows_is_named_and_costs_no_second_query() {
         node.check("DEL n:1", "1");
     }
     assert_eq!(stat(&mut node, "read_set_queries"), 1);
-    wait_until("the rule is logged", || matches("*too many rows*REPLICA IDENTITY FULL*n:*", &node.log()));
+    wait_until("the rule is logged", || matches("*too many rows*full replica identity*n:*", &node.log()));
     shop.execute("ALTER TABLE issues REPLICA IDENTITY FULL");
     sync(&mut node);
     check_steps(&shop, &mut node, "n:1 n:2", &[("DELETE FROM issues WHERE id = 1000", "n:2=199")]);

@@ -1,8 +1,8 @@
 //! The columns, functions and subqueries in an expression.
 
-use super::Analyzer;
 use super::built_ins::{is_aggregate, is_built_in, is_built_in_operator, is_unstable};
 use super::scope::{Field, Scope};
+use super::{Analyzer, TableRead};
 use crate::catalog::Function;
 use sqlparser::ast::{
     AccessExpr, BinaryOperator, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, InTarget, ObjectName, Query,
@@ -147,8 +147,11 @@ impl Analyzer<'_> {
                     self.read_name(&path, scope);
                     for field in self.resolve(&path, scope).candidates {
                         if let Some((at, name)) = field.column {
-                            let mut whole = self.found.reads[at].clone();
-                            whole.columns = Some([name].into());
+                            let read = &self.found.reads[at];
+                            let whole = TableRead {
+                                is_private: read.is_private,
+                                ..TableRead::of(&read.table, Some([name].into()))
+                            };
                             self.found.reads.push(whole);
                         }
                     }

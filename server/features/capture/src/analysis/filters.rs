@@ -24,13 +24,12 @@ impl Analyzer<'_> {
     pub(super) fn add_filter(&mut self, conjunct: &Expr, scope: &Scope<'_>, filtered: &Range<usize>) {
         let mut builder = FilterBuilder { analyzer: self, scope, table: None };
         let Some((filter, (read, source))) = builder.filter(conjunct, 0).zip(builder.table) else { return };
-        let read = &mut self.found.reads[read];
-        let Some(relation) = self.catalog.relations.get(&read.table) else { return };
+        let Some(relation) = self.catalog.relations.get(&self.found.reads[read].table) else { return };
         // In `LEFT JOIN u ... WHERE u.id IS NULL`, a row that fails the filter still keeps another one out of the result.
         let null_of = |name: &str| Some((relation.columns.iter().find(|it| it.name == name)?, &Cell::Null));
         let needs_all_rows = scope.sources[source].is_nullable && filter.may_hold(self.dialect, &null_of);
-        if filtered.contains(&source) && !needs_all_rows {
-            read.filters.push(filter);
+        if filtered.contains(&source) && !needs_all_rows && self.logs_new_rows(relation) {
+            self.found.reads[read].filters.push(filter);
         }
     }
 }

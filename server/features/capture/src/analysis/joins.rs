@@ -32,7 +32,7 @@ impl Analyzer<'_> {
     pub(super) fn follow_joins(&mut self) {
         let mut open = Vec::new();
         for (at, read) in self.found.reads.iter().enumerate() {
-            if !read.bindings.is_empty() || read.page.is_some() && self.parts.is_empty() {
+            if !read.bindings.is_empty() || read.page.is_some() {
                 open.push(OpenRead { at, depth: 0, parts: parts_of(read), is_paged: read.page.is_some() });
             }
         }
@@ -60,12 +60,6 @@ impl Analyzer<'_> {
                     open.push(OpenRead { at, depth: source.depth + 1, parts: source.parts.clone(), is_paged });
                     self.found.reads[at].join = Some(Box::new(join));
                 }
-            }
-        }
-        for (at, read) in self.found.reads.iter_mut().enumerate() {
-            // Nothing would tell which of many keys a new row concerns.
-            if !settled.contains(&at) {
-                read.page = None;
             }
         }
     }

@@ -42,9 +42,13 @@ impl<'a> Analyzer<'a> {
         let Some((page, relation)) = read.page.as_ref().zip(self.catalog.relations.get(&read.table)) else {
             return false;
         };
-        // An ORM's `first()` sorts even the one row that a unique column selects.
+        // An ORM's `first()` sorts even the one row that a unique column selects, by its key.
+        let is_key = |sorted: &SortColumn| !sorted.is_descending && relation.key().any(|it| it.name == sorted.name);
+        let is_first = page.rows == Some(1) && is_key(&page.order[0]);
         let has_old_values = || relation.columns.iter().all(|it| it.is_in_identity || !read.binds(&it.name));
-        !read.binds_key(relation) && (page.rows != Some(1) || read.bindings.is_empty() || !has_old_values())
+        self.logs_new_rows(relation)
+            && !read.binds_key(relation)
+            && (!is_first || read.bindings.is_empty() || !has_old_values())
     }
 
     fn page(&self, select: &Select, query: &Query, scope: &Scope<'_>, has_aggregate: bool) -> Option<(usize, Page)> {

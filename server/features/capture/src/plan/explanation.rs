@@ -100,7 +100,7 @@ fn advise_on_read(dialect: Dialect, of: &Dependencies, read: &TableRead) -> Vec<
     let table = &read.table;
     let Some(relation) = of.relations.get(table) else { return Vec::new() };
     let mut lines = Vec::new();
-    if read.narrowing_columns().next().is_none() && !of.part_names.is_empty() {
+    if read.narrowing_columns().next().is_none() && read.page.is_none() && !of.part_names.is_empty() {
         let remedy = if of.declared.contains(table) {
             "write the SQL that reads it into the query, and remove it from `tables`"
         } else {
@@ -126,7 +126,7 @@ fn advise_on_read(dialect: Dialect, of: &Dependencies, read: &TableRead) -> Vec<
         let remedy = match dialect {
             Dialect::Mysql => "SET GLOBAL binlog_row_image = FULL",
             // Whether a statement is safe depends on the table's publications.
-            _ => "give it REPLICA IDENTITY FULL, as `larder origins check` prints it",
+            _ => "give it a full replica identity, as `larder origins check` shows for its origin",
         };
         let mut effect = "its updates and deletions affect more keys".to_owned();
         if ValueSet::of_rows(of, read).is_some() {

@@ -107,12 +107,17 @@ fn with_clause(dialect: Dialect, of: &Dependencies, read: &TableRead, page: &Pag
     let outputs: Vec<String> = names.into_iter().map(|name| column(dialect, rows.last, name)).collect();
     let select = format!("SELECT {} {}", outputs.join(", "), rows.clauses());
     let edges: Vec<String> = (0..page.order.len()).map(|at| format!("larder_{at}")).collect();
+    let has_no_edge = if page.order[0].has_nulls_first && page.order[0].has_rank(dialect) {
+        "NOT EXISTS (SELECT 1 FROM larder_edge)"
+    } else {
+        "(SELECT larder_0 FROM larder_edge) IS NULL"
+    };
     format!(
         "WITH larder_edge AS (SELECT {} FROM ({}) last_row), \
-         larder_head AS ({select} AND {} UNION ALL {select} AND (SELECT larder_0 FROM larder_edge) IS NULL) ",
+         larder_head AS ({select} AND {} UNION ALL {select} AND {has_no_edge}) ",
         edges.join(", "),
         page.last_row,
-        up_to_edge(&page.order, &|name| column(dialect, rows.last, name)),
+        up_to_edge(dialect, &page.order, &|name| column(dialect, rows.last, name)),
     )
 }
 
@@ -129,16 +134,21 @@ fn column_of_head(set: &ValueSet) -> Option<&str> {
 }
 
 /// The condition for the rows that do not sort after the edge. In doubt, as with NULL in a later column, it holds.
-fn up_to_edge(order: &[SortColumn], column: &dyn Fn(&str) -> String) -> String {
+fn up_to_edge(dialect: Dialect, order: &[SortColumn], column: &dyn Fn(&str) -> String) -> String {
     let compare = |at: usize, operator: &str| {
         format!("{} {operator} (SELECT larder_{at} FROM larder_edge)", column(&order[at].name))
+    };
+    let tie = |at: usize| {
+        let is_null = format!("{} IS NULL AND (SELECT larder_{at} FROM larder_edge) IS NULL", column(&order[at].name));
+        // MySQL may take the date 0000-00-00 for NULL, and PostgreSQL a composite value whose fields are.
+        if order[at].has_rank(dialect) { format!("({} OR {is_null})", compare(at, "=")) } else { compare(at, "=") }
     };
     let mut condition = compare(0, if order[0].is_descending { ">=" } else { "<=" });
     if order[0].has_nulls_first {
         condition = format!("({condition} OR {} IS NULL)", column(&order[0].name));
     }
     for (at, term) in order.iter().enumerate().skip(1) {
-        let ties: Vec<String> = (0..at).map(|before| compare(before, "=")).collect();
+        let ties: Vec<String> = (0..at).map(tie).collect();
         let after = compare(at, if term.is_descending { "<" } else { ">" });
         condition.push_str(&format!(" AND (({} AND {after}) IS NOT TRUE)", ties.join(" AND ")));
     }

@@ -272,7 +272,9 @@ impl Comparison {
             select(&self.kinds, &parts, image == Image::New || self.is_complex, out);
         }
         let Some(exemption) = self.exemption(dialect, row, image, id_tags) else { return };
-        for selection in out[first..].iter_mut().filter(|selection| **selection != Affected::All) {
+        // A rule whose parts select no rows, such as one for the latest posts, has few enough keys to ask each.
+        let has_few_keys = self.bindings.is_empty() && self.join.is_none();
+        for selection in out[first..].iter_mut().filter(|selection| has_few_keys || **selection != Affected::All) {
             *selection = Affected::Unless(Box::new(selection.clone()), Exemption::Page(exemption.clone()));
         }
     }

@@ -5,6 +5,7 @@
 use super::{catalog, change, effects_of, is_selected, plan_of, query};
 use crate::{Affected, Dialect, PartKind, ReadSetQuery, ReadSets, UNRECORDED_TAG};
 use larder_testing::{Random, seeds};
+use std::slice::Iter;
 
 type Value = Option<u64>;
 type Row = Vec<Value>;
@@ -93,29 +94,55 @@ fn text(row: Option<&Row>) -> String {
     row.map(|row| row.iter().map(cell).collect::<Vec<_>>().join(",")).unwrap_or_default()
 }
 
+/// Evaluates comparisons with `=` and `IN`, which `AND` and `OR` join from left to right, up to the end of their parentheses.
+fn holds(words: &mut Iter<'_, &str>, value_of: &dyn Fn(&str) -> Value) -> bool {
+    let mut result = true;
+    let mut is_or = false;
+    loop {
+        let term = match *words.next().unwrap() {
+            "(" => holds(words, value_of),
+            "true" => true,
+            column => {
+                let operand = if words.next() == Some(&"IN") {
+                    words.take(3).collect::<Vec<_>>()[1]
+                } else {
+                    words.next().unwrap()
+                };
+                value_of(column).is_some() && value_of(column) == value_of(operand)
+            }
+        };
+        result = if is_or { result || term } else { result && term };
+        match words.next() {
+            Some(&operator @ ("AND" | "OR")) => is_or = operator == "OR",
+            _ => return result,
+        }
+    }
+}
+
 /// Runs the query for a read set, and returns the tags.
 fn read_tags(query: &ReadSetQuery, tables: &[Vec<Row>; 2], key: [usize; 2], count_max: usize) -> Vec<String> {
     let mut sets = ReadSets::new(query, &[]);
-    for (set, select) in query.sql.replace(['"', '(', ')', '\0'], "").split(" UNION ALL ").enumerate() {
-        let words: Vec<&str> = select.split(' ').collect();
+    let sql = query.sql.replace(['"', '\0'], "").replace('(', " ( ").replace(')', " ) ");
+    for (set, select) in sql.split(" UNION ALL ").enumerate() {
+        let words: Vec<&str> = select.split_whitespace().skip(1).collect();
         // The names and values of the columns of the occurrences so far.
         let mut names: Vec<String> = Vec::new();
         let mut rows: Vec<Row> = vec![Vec::new()];
         let place = |names: &[String], name: &str| names.iter().position(|it| it == name).unwrap();
-        for triple in words.windows(3) {
-            match *triple {
-                ["FROM" | "JOIN", table, alias] => {
-                    let table = usize::from(table == "shop.u");
-                    names.extend(COLUMNS[3 * table..][..3].iter().map(|column| format!("{alias}{}", &column[1..])));
-                    rows = rows.iter().flat_map(|a| tables[table].iter().map(|b| [&a[..], b].concat())).collect();
-                }
-                [a, "=", b] => {
-                    rows.retain(|row| row[place(&names, a)].is_some() && row[place(&names, a)] == row[place(&names, b)])
-                }
-                [column, "IN", part] => {
-                    rows.retain(|row| row[place(&names, column)] == Some(key[usize::from(part == "2")] as u64));
-                }
-                _ => {}
+        for (at, word) in words.iter().enumerate() {
+            if matches!(*word, "FROM" | "JOIN") {
+                let table = usize::from(words[at + 1] == "shop.u");
+                let alias = words[at + 2];
+                names.extend(COLUMNS[3 * table..][..3].iter().map(|column| format!("{alias}{}", &column[1..])));
+                rows = rows.iter().flat_map(|a| tables[table].iter().map(|b| [&a[..], b].concat())).collect();
+            } else if matches!(*word, "ON" | "WHERE") {
+                rows.retain(|row| {
+                    let value_of = |name: &str| match name.parse::<usize>() {
+                        Ok(part) => Some(key[part - 1] as u64),
+                        Err(_) => row[place(&names, name)],
+                    };
+                    holds(&mut words[at + 1..].iter(), &value_of)
+                });
             }
         }
         let column = place(&names, words[7].trim_end_matches("::text"));

@@ -43,6 +43,9 @@ fn required_equalities_bind_columns() {
             "SELECT 1 FROM t LEFT JOIN u ON z = x LEFT JOIN w ON w.id = t_id WHERE t.id = $1",
             "t(id=1) u(z=t.x) w(id=u.t_id)",
         ),
+        ("SELECT 1 FROM u JOIN t ON t.id = t_id WHERE u.id = $1 AND z = $2 AND x = $2", "t(x=2,id=u.t_id) u(id=1,z=2)"),
+        ("SELECT 1 FROM u JOIN t ON t.id = t_id WHERE z = $2 AND x = $2", "t(x=2) u(z=2)"),
+        ("SELECT 1 FROM u JOIN t ON y = t_id WHERE u.id = $1 AND z = $2 AND x = $2", "t(x=2) u(id=1,z=2)"),
         ("SELECT 1 FROM u LEFT JOIN t ON z = x WHERE t.id = $1", "t(id=1) u()"),
         ("SELECT 1 FROM t JOIN u ON z = x OR z = y WHERE t.id = $1", "t(id=1) u()"),
         ("SELECT 1 FROM t JOIN first_ten f ON f.id = t.y WHERE t.id = $1", "t() t(id=1)"),
@@ -250,5 +253,65 @@ fn only_a_condition_that_no_id_makes_up_for_needs_old_rows() {
     for (rows, count) in [("t WHERE x = $1", 1), ("t WHERE x > $1", 0), ("u WHERE z = $1", 0)] {
         let query = query(&format!("SELECT 1 FROM {rows}"), &[PartKind::Integer]);
         assert_eq!(plan_of(Dialect::Postgres, &catalog, query).tables_lacking_old_rows().len(), count, "{rows}");
+    }
+}
+
+/// The text of the query for the read sets, without its quotes and with `$` before each part.
+fn set_query(dialect: Dialect, sql: &str) -> String {
+    let query = plan_of(dialect, &catalog(), query(sql, &[PartKind::Integer; 2])).read_set_query(0);
+    let pieces = query.iter().flat_map(|query| query.sql.split('\0').enumerate());
+    let text: String =
+        pieces.map(|(at, piece)| if at % 2 == 1 { format!("${piece}") } else { piece.to_owned() }).collect();
+    text.replace(['"', '`'], "")
+}
+
+#[test]
+fn the_query_for_read_sets_keeps_the_conditions_that_remove_rows() {
+    for (sql, expected) in [
+        ("t WHERE x = $1 AND y IS NULL", "WHERE r0.x IN ($1) AND (r0.y IS NULL) LIMIT"),
+        ("t WHERE x = $1 AND (y = 1 OR NOT (id > $2 ))", "AND ((r0.y = 1) OR (NOT (r0.id > $2))) LIMIT"),
+        ("w WHERE id > 0 AND code = $1 AND title <> 'a'", "AND (r0.id > 0) AND (NOT (r0.title = 'a')) LIMIT"),
+        ("w WHERE code = $1 AND title = 'a\\b'", "WHERE r0.code IN ($1) LIMIT"),
+        ("t WHERE x = $1 AND y < id", "WHERE r0.x IN ($1) LIMIT"),
+        (
+            "t LEFT JOIN u ON t_id = t.id AND z IS NULL WHERE t.id = $1",
+            "WHERE r0.t_id IN ($1) AND (r0.z IS NULL) LIMIT",
+        ),
+        // A row of `u` with another value removes one from the result.
+        ("t LEFT JOIN u ON t_id = t.id WHERE t.id = $1 AND z IS NULL", "WHERE r0.t_id IN ($1) LIMIT"),
+        ("u LEFT JOIN t ON t.id = u.id AND z = 1 WHERE t_id = $1", "WHERE r0.t_id IN ($1) LIMIT"),
+    ] {
+        for dialect in [Dialect::Postgres, Dialect::Mysql] {
+            let found = set_query(dialect, &format!("SELECT 1 FROM {sql}"));
+            assert!(found.contains(expected), "{dialect:?}: {sql}: {found}");
+        }
+    }
+}
+
+#[test]
+fn only_a_list_whose_later_rows_cannot_matter_has_a_page() {
+    for (sql, of_postgres, of_mysql) in [
+        ("id FROM t WHERE x = $1 ORDER BY y DESC LIMIT 10 OFFSET 5", true, true),
+        ("id, y AS n FROM t WHERE x = $1 ORDER BY n FETCH FIRST 3 ROWS ONLY", true, true),
+        ("id FROM t WHERE x = $1 ORDER BY 1 LIMIT 10 OFFSET $2", true, false),
+        ("DISTINCT y FROM t WHERE x = $1 ORDER BY y LIMIT 10", true, false),
+        ("count(*) FROM t JOIN u ON t_id = t.id WHERE x = $1 GROUP BY t.id ORDER BY y LIMIT 10", true, true),
+        ("count(*) FROM t JOIN u ON t_id = t.id WHERE x = $1 GROUP BY z ORDER BY y LIMIT 10", true, false),
+        ("id FROM w WHERE code = $1 ORDER BY title LIMIT 10", true, false),
+        ("id FROM t WHERE x = $1 LIMIT 21", false, false),
+        ("id FROM t WHERE id = $1 ORDER BY id LIMIT 2", false, false),
+        ("id FROM t WHERE x = $1 ORDER BY -y LIMIT 10", false, false),
+        ("-y AS y FROM t WHERE x = $1 ORDER BY y LIMIT 10", false, false),
+        ("y, count(*) AS n FROM t WHERE x = $1 GROUP BY y ORDER BY n LIMIT 10", false, false),
+        ("y FROM t WHERE x = $1 GROUP BY ROLLUP (y) ORDER BY y LIMIT 10", false, false),
+        ("count(*) OVER () FROM t WHERE x = $1 ORDER BY y LIMIT 10", false, false),
+        ("id FROM t WHERE x = $1 AND y < now() ORDER BY y LIMIT 10", false, false),
+        ("z FROM t LEFT JOIN u ON t_id = t.id WHERE x = $1 ORDER BY z LIMIT 10", false, false),
+        ("count(*) FROM (SELECT id FROM t WHERE x = $1 ORDER BY y LIMIT 10) s", false, false),
+        ("id FROM t WHERE x = $1 ORDER BY y FETCH FIRST 3 ROWS WITH TIES", false, false),
+    ] {
+        let has_page = [Dialect::Postgres, Dialect::Mysql]
+            .map(|it| set_query(it, &format!("SELECT {sql}")).contains("larder_edge"));
+        assert_eq!(has_page, [of_postgres, of_mysql], "{sql}");
     }
 }

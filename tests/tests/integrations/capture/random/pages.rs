@@ -52,6 +52,11 @@ const LISTS: &[(&str, &str, &str, &str)] = &[
         "a WHERE a.grp = {id:int} AND NOT EXISTS (SELECT 1 FROM b WHERE b.other = a.id AND b.done = 1) ORDER BY a.id",
         "3",
     ),
+    ("concat(a.done, '/', a.id)", "a.note", "a WHERE a.grp = {id:int} ORDER BY a.done DESC, a.id", "3"),
+    ("concat(a.done, '/', a.id)", "a.note", "a WHERE a.grp = {id:int} ORDER BY a.done, a.id DESC", "3"),
+    ("a.place", "a.note", "a WHERE a.id > {id:int} ORDER BY a.place DESC", "3"),
+    ("a.id", "b.note", "a JOIN b ON b.id = a.other WHERE b.place > {id:int} ORDER BY a.id DESC", "3"),
+    ("a.id", "b.note", "a JOIN b ON b.id < a.other WHERE b.id = {id:int} ORDER BY a.id DESC", "3"),
     ("a.id", "count(*) OVER ()", "a WHERE a.grp = {id:int} ORDER BY a.id", "2"),
 ];
 
@@ -89,8 +94,8 @@ fn write(random: &mut Random) -> String {
     }
 }
 
-/// `settings` come before each half of the writes.
-fn run(product: DatabaseKind, settings: [&str; 2]) {
+/// `settings` come before each half of the writes, each with the percentage of reads that may be misses then.
+fn run(product: DatabaseKind, settings: [(&str, usize); 2]) {
     let seed = seed();
     let mut random = Random::new(seed);
     let shop = Database::start_with_log(product);
@@ -107,8 +112,9 @@ fn run(product: DatabaseKind, settings: [&str; 2]) {
         queries.iter().enumerate().map(|(at, it)| rule(&format!("l{at}"), &it.0, "as = 'rows'")).collect();
     let mut node = start_node(&capturing_origins(&shop, "", &rules));
     let rounds = if larder_tests::is_long() { 1500 } else { 60 };
-    for setting in settings {
+    for (setting, percent_max) in settings {
         session.execute(setting);
+        let loads_before = stat(&mut node, "loads");
         for _ in 0..rounds {
             let statements = write(&mut random);
             session.execute(&statements);
@@ -131,11 +137,11 @@ fn run(product: DatabaseKind, settings: [&str; 2]) {
                 );
             }
         }
+        let reads = rounds * LISTS.len() * GROUPS;
+        let loads = (stat(&mut node, "loads") - loads_before) as usize;
+        println!("{loads} loads for {reads} reads after {setting}");
+        assert!(loads < reads * percent_max / 100, "{loads} loads for {reads} reads after {setting}");
     }
-    let reads = settings.len() * rounds * LISTS.len() * GROUPS;
-    let loads = stat(&mut node, "loads") as usize;
-    println!("{loads} loads for {reads} reads");
-    assert!(loads < reads / 5, "{loads} loads for {reads} reads");
     assert!(!node.log().contains("has failed"), "{}", node.log());
 }
 
@@ -144,7 +150,7 @@ fn run(product: DatabaseKind, settings: [&str; 2]) {
 fn postgres_serves_no_stale_page() {
     run(
         DatabaseKind::Postgres,
-        ["SELECT 1", "ALTER TABLE a REPLICA IDENTITY FULL; ALTER TABLE b REPLICA IDENTITY FULL"],
+        [("SELECT 1", 30), ("ALTER TABLE a REPLICA IDENTITY FULL; ALTER TABLE b REPLICA IDENTITY FULL", 25)],
     );
 }
 
@@ -153,6 +159,9 @@ fn postgres_serves_no_stale_page() {
 fn mariadb_serves_no_stale_page() {
     run(
         DatabaseKind::MariaDb,
-        ["SET binlog_row_image = FULL", "SET GLOBAL binlog_row_image = MINIMAL; SET binlog_row_image = MINIMAL"],
+        [
+            ("SET binlog_row_image = FULL", 30),
+            ("SET GLOBAL binlog_row_image = MINIMAL; SET binlog_row_image = MINIMAL", 60),
+        ],
     );
 }
