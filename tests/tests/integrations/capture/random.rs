@@ -26,7 +26,7 @@ use larder_testing::{Random, seed};
 use larder_tests::cluster::{Cluster, ClusterClient};
 use larder_tests::concurrency::{TestLoad, TestPermit};
 use larder_tests::database::{Database, DatabaseKind, DatabaseSession, TextRow};
-use larder_tests::{poll, render, wait_long};
+use larder_tests::{TestClient, poll, render, wait_long};
 use queries::{Key, Queries, rows_of, value_of};
 use schema::{BulkChange, Schema};
 use std::net::SocketAddr;
@@ -239,18 +239,19 @@ impl Trial<'_> {
         (0..NODES).map(|node| stat(&mut self.cluster.client(node), "loads") as usize).sum()
     }
 
-    /// Takes the leases of some keys as a client's loader does, and reads their rows. Returns the commands that fill them.
-    fn begin_fills(&mut self) -> Vec<[String; 6]> {
+    /// Takes the leases of some keys as a client's loader does, and reads their rows. Returns the commands that fill them,
+    /// each with the connection that holds the lease.
+    fn begin_fills(&mut self) -> Vec<(TestClient, [String; 6])> {
         let mut fills = Vec::new();
         let keys = &self.queries.keys;
         for key in (0..FILLS).map(|_| &keys[self.random.below(keys.len())]) {
             let mut client = self.cluster.client(self.cluster.primary_of(&key.name));
-            let requests: [&[&str]; 4] =
-                [&["MULTI"], &["DEL", &key.name], &["CACHE.GET", &key.name, "LEASE", "60000"], &["EXEC"]];
-            let reply = render(client.connection().pipeline::<&str>(&requests).unwrap().last().unwrap());
-            let token = reply.split(r#""token", "#).nth(1).and_then(|rest| rest.split(',').next()).unwrap_or("0");
+            let requests: [&[&str]; 2] = [&["DEL", &key.name], &["CACHE.GET", &key.name, "LEASE", "60000"]];
+            let replies = client.connection().pipeline::<&str>(&requests).unwrap();
+            let Some(Reply::Array(fields)) = replies.last() else { continue };
+            let Some(token) = fields.iter().map(render).skip_while(|field| field != "token").nth(1) else { continue };
             let value = value_of(&self.session.rows(&key.query));
-            fills.push(["CACHE.FILL", &key.name, token, &value, "EX", "86400"].map(str::to_owned));
+            fills.push((client, ["CACHE.FILL", &key.name, &token, &value, "EX", "86400"].map(str::to_owned)));
         }
         fills
     }
@@ -273,8 +274,9 @@ impl Trial<'_> {
         if self.random.percent(70) {
             self.clients.call("CACHE.SYNC succeeds before the fills", &[["CACHE.SYNC", "shop", "TIMEOUT", "4000"]]);
         }
-        for fill in &fills {
-            self.totals.fills += usize::from(self.clients.attempt(&[fill.each_ref().map(String::as_str)]).is_ok());
+        for (mut client, fill) in fills {
+            let reply = client.call_words(&fill.each_ref().map(String::as_str));
+            self.totals.fills += usize::from(!reply.is_error());
         }
         self.is_quiet.store(false, Relaxed);
         self.compare("a calm round");
@@ -435,7 +437,8 @@ fn keep_reading(mut clients: Clients, keys: &[Key], mut random: Random, is_quiet
 }
 
 fn run(product: DatabaseKind) {
-    let _permit = TestPermit::acquire(TestLoad::UnderLoad);
+    // Its nodes need two cores to follow several migrations a second.
+    let _permit = TestPermit::acquire(TestLoad::Measurement);
     let (calm_rounds, reads_min): (usize, usize) = if larder_tests::is_long() { (5, 1_000_000) } else { (1, 50_000) };
     let seed = seed();
     let mut random = Random::new(seed);

@@ -48,9 +48,14 @@ const BY_KEY: &str = "SELECT $COLUMNS FROM $A a WHERE a.id = {id}";
 /// The fields of a rule besides its query. Each row has alternatives.
 const FIELDS: &[&[&str]] = &[
     &["on-change = 'invalidate'", "on-change = 'refresh'"],
-    &["ttl = '24h'", "ttl = '24h'", "ttl = '24h'\nsoft-ttl = '2s'", "ttl = '1s'"],
+    &[
+        "ttl = '24h'",
+        "ttl = '24h'\nstale-while-revalidate = '1h'",
+        "ttl = '24h'\nstale-while-revalidate = '1h'\nsoft-ttl = '2s'",
+        "ttl = '1s'",
+        "ttl = '1s'\nstale-while-revalidate = '1h'",
+    ],
     &["negative-ttl = '24h'", "negative-ttl = '24h'", "negative-ttl = '1s'"],
-    &["", "stale-while-revalidate = '1h'"],
     &["", "stale-if-error = '1h'"],
     &["", "early-refresh = 2"],
     &["", "ttl-jitter = 10"],
