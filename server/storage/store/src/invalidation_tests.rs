@@ -312,3 +312,15 @@ fn a_large_tag_in_one_stripe_is_counted_in_steps() {
     clear(&store, "3:");
     assert_eq!(count_tagged(&store, &[all], ExpiryPlan::Gone, NOW + 2000), 3000);
 }
+
+#[test]
+fn a_read_that_makes_a_value_stale_is_accounted() {
+    let mut check = InvalidationCheck { store: Store::new(StoreOptions::default()), model: BTreeMap::new() };
+    check.step(&InvalidationStep::Set { key: 1, tags: vec![0], ttl: None });
+    check.step(&InvalidationStep::Tagged { tag: 0, soft: true });
+    assert!(check.with(1, |keys, key| keys.peek(key).is_none()));
+    let accounted = check.store.used_bytes();
+    // Each visit brings the accounting up to date.
+    check.store.each_stripe(|_| {});
+    assert_eq!(accounted, check.store.used_bytes());
+}

@@ -93,7 +93,7 @@ pub struct StripeCounters {
 /// [lock](super::lock::StripeCell), and `LOOKUP_FIELDS`. Those of an insert are in `INSERT_FIELDS`.
 #[repr(C)]
 pub struct Stripe {
-    /// Whether a record was deleted since the last accounting. Even a read may delete an expired one.
+    /// Whether a record was deleted or made stale since the last accounting. Even a read may do that.
     pub(super) has_shrunk: bool,
     /// The meaning of the policy bits in the headers.
     family: PolicyFamily,

@@ -399,6 +399,7 @@ impl Stripe {
             self.invalidation.all.tags.add(id(db, place), tag);
         }
         self.invalidation.changed();
+        self.has_shrunk = true;
         true
     }
 
