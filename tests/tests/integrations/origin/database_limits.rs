@@ -2,8 +2,9 @@
 
 use crate::origin::sql::{NAME, origins, rule, shop};
 use crate::origin::{WAIT_MAX, check_failure, start, stat, wait_for_reply};
-use larder_tests::database::{Database, DatabaseKind, DatabaseSession};
+use larder_tests::database::{Database, DatabaseKind, DatabaseSession, PASSWORD};
 use larder_tests::{FaultProxy, wait_long};
+use std::time::{Duration, Instant};
 
 /// The number of queries with `sleep` that the database runs for others.
 fn running(product: DatabaseKind, admin: &mut DatabaseSession) -> usize {
@@ -55,6 +56,29 @@ fn check_query_that_catches_its_cancel(shop: &Database) {
         assert!(running(shop.product, &mut admin) <= 1);
         let log = std::fs::read_to_string(shop.log()).unwrap();
         (log.matches("pid <> pg_backend_pid()").count() >= 2, node.log())
+    });
+    shop.execute("INSERT INTO released VALUES (1)");
+    wait_for_reply(&mut node, "GET slow:last", r#""1""#);
+}
+
+fn check_procedure_that_outlasts_its_cancel(shop: &Database) {
+    shop.execute(
+        "CREATE TABLE released (at INT);
+         CREATE PROCEDURE stubborn() BEGIN WHILE NOT EXISTS (SELECT 1 FROM released) DO DO SLEEP(0.3); END WHILE; SELECT 1; END",
+    );
+    shop.execute(&format!("CREATE USER clerk IDENTIFIED BY '{PASSWORD}'; GRANT SELECT, EXECUTE ON shop.* TO clerk"));
+    let url = format!("mysql://clerk@{}/shop", shop.address);
+    let fields = format!("url = '{url}'\nconnections = 1\ntimeout = '300ms'\ncircuit-breaker = 1000");
+    let mut node = start(&origins(shop, &fields, &[rule("slow", "CALL stubborn()", "")]));
+    let mut admin = shop.connect();
+    let mut key = 0;
+    let since = Instant::now();
+    wait_long(WAIT_MAX, "the node would have given the query up twice", || {
+        key += 1;
+        node.call(&format!("GET slow:{key}"));
+        let count = running(shop.product, &mut admin);
+        assert!(count <= 1);
+        (count == 1 && since.elapsed() > Duration::from_secs(3), node.log())
     });
     shop.execute("INSERT INTO released VALUES (1)");
     wait_for_reply(&mut node, "GET slow:last", r#""1""#);
@@ -126,10 +150,12 @@ fn mariadb() {
     let shop = shop(DatabaseKind::MariaDb);
     shop.execute("CREATE PROCEDURE slow(n INT) SELECT SLEEP(3600)");
     check_abandoned_queries(&shop, "CALL slow({id:int})");
+    check_procedure_that_outlasts_its_cancel(&shop);
     shop.execute(
-        "CREATE PROCEDURE meddle() BEGIN SET time_zone = '+09:00'; SET SESSION TRANSACTION READ WRITE; SELECT 'done'; END",
+        "CREATE PROCEDURE meddle() BEGIN SET time_zone = '+09:00', @left = 'left'; SET SESSION TRANSACTION READ WRITE; SELECT 'done'; END",
     );
-    let rules = [rule("m", "CALL meddle()", ""), rule("s", "SELECT concat(@@time_zone, ' ', @@read_only_name)", "")];
+    let rules =
+        [rule("m", "CALL meddle()", ""), rule("s", "SELECT concat_ws(' ', @left, @@time_zone, @@read_only_name)", "")];
     let version = shop.connect().rows("SHOW VARIABLES LIKE 'transaction_read_only'");
     let name = if version.is_empty() { "tx_read_only" } else { "transaction_read_only" };
     let mut node = start(&origins(&shop, "connections = 1", &rules.map(|it| it.replace("read_only_name", name))));

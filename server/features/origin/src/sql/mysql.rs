@@ -31,6 +31,8 @@ const BINARY_CHARSET: u16 = 63;
 const CHARSET_ERRORS: [u16; 5] = [1267, 1270, 1271, 1366, 3988];
 /// MySQL's error for a text that is compared with a date or a time, and is none.
 const WRONG_VALUE: u16 = 1525;
+/// The error of `KILL` for a connection that has ended.
+const UNKNOWN_THREAD: u16 = 1094;
 /// Tells a server from the others that an address may lead to.
 const SERVER_NAME: &str = "SELECT CONCAT_WS(' ', @@hostname, @@port, @@server_id)";
 
@@ -85,11 +87,15 @@ impl MySqlSession {
 
     /// Whether the server still works on the statement.
     pub(super) async fn is_running(&mut self) -> Result<bool, SqlError> {
-        let query = format!(
-            "SELECT 1 FROM information_schema.processlist WHERE id = {} AND command <> 'Sleep'",
-            self.connection.id
-        );
-        Ok(!self.ask_about(&query).await?.is_empty())
+        let query = format!("SELECT command FROM information_schema.processlist WHERE id = {}", self.connection.id);
+        if let Some(row) = self.ask_about(&query).await?.first() {
+            return Ok(bytes_of(row, 0) != b"Sleep");
+        }
+        // While a procedure has the rights of its definer, the list hides the connection.
+        match self.cancel().await {
+            Err(SqlError::Refused(refusal)) => Ok(refusal.number != Some(UNKNOWN_THREAD)),
+            result => result.map(|()| true),
+        }
     }
 
     /// Runs a statement with this connection's id in another one. On another server, the id would name someone else's.
@@ -123,9 +129,9 @@ impl MySqlSession {
         Ok(outcome)
     }
 
-    /// Undoes what a procedure may have done to the transaction and to the settings that loads rely on.
+    /// Undoes what a procedure may have done to the transaction, the settings and the variables.
     async fn restore_session(&mut self) -> Result<(), SqlError> {
-        self.connection.rows(&format!("SET {}", self.address.zone_and_names)).await?;
+        self.connection.reset(&self.address).await?;
         set_up_mysql(&mut self.connection, self.timeout).await.map(drop)
     }
 

@@ -154,7 +154,7 @@ fn warn_of_wide_keys(target: &Target, report: &DependentReport, cause: Skip) {
             )
         }
         Skip::TooManyRows if report.advice.is_empty() => {
-            "they have too many rows to record; give the query a LIMIT".to_owned()
+            "they have too many rows to record; give the query a small LIMIT, and an order with few ties".to_owned()
         }
         Skip::TooManyRows => format!("they have too many rows to record. {}", report.advice.join(" ")),
         Skip::FewHits => "they are read too rarely to be worth a second query for their rows".to_owned(),

@@ -39,8 +39,6 @@ pub(in crate::sql) struct MySqlAddress {
     pub(in crate::sql) database: Option<String>,
     pub(in crate::sql) charset: String,
     pub(super) time_zone: String,
-    /// The assignments of the time zone and the character set.
-    pub(super) zone_and_names: String,
     /// The first statements of each session: those of the URL, and then the node's own.
     pub(super) settings: Vec<String>,
     /// How many statements a connection keeps prepared.
@@ -104,7 +102,7 @@ impl MySqlAddress {
         };
         let mut settings = statements_of(url)?;
         // A collation of another character set belongs to an `encoding` that is not followed.
-        let collation = url.text("collation").filter(|name| name.starts_with("utf8") || url.text("charset").is_some());
+        let collation = url.text("collation").filter(|name| name.starts_with("utf8") || url.text("encoding").is_none());
         let collation = collation.map(|name| format!(" COLLATE {}", literal(&name))).unwrap_or_default();
         let zone_and_names = format!("time_zone = {}, NAMES {}{collation}", literal(&time_zone), literal(&charset));
         // Without the subquery, ProxySQL would misread the first assignment.
@@ -117,7 +115,6 @@ impl MySqlAddress {
             database: url.text("dbname"),
             charset,
             time_zone,
-            zone_and_names,
             settings,
             prepared_max: capacity.map_err(|_| invalid("statement-cache-capacity", "must be a number"))?,
         })

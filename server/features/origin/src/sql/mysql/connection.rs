@@ -42,10 +42,27 @@ impl MySqlConnection {
         let attempt = async |host: &Arc<MySqlHost>| MySqlConnection::open_host(address, host, &host.socket).await;
         // The state of a handshake is too large for the future of every load.
         let mut connection = Box::pin(address.hosts.connect(attempt)).await?;
-        for statement in &address.settings {
-            connection.rows(statement).await?;
-        }
+        connection.apply_settings(address).await?;
         Ok(connection)
+    }
+
+    async fn apply_settings(&mut self, address: &MySqlAddress) -> Result<(), SqlError> {
+        for statement in &address.settings {
+            self.rows(statement).await?;
+        }
+        Ok(())
+    }
+
+    /// Makes the session like a new one.
+    pub(super) async fn reset(&mut self, address: &MySqlAddress) -> Result<(), SqlError> {
+        self.start(&[Command::COM_RESET_CONNECTION as u8]).await?;
+        match self.next_row().await {
+            Ok(_) => self.prepared.clear(),
+            // A proxy may not know the command.
+            Err(SqlError::Refused(_)) => {}
+            Err(error) => return Err(error),
+        }
+        self.apply_settings(address).await
     }
 
     /// Opens another connection in the same way, without any settings.
