@@ -56,15 +56,8 @@ interface Load extends Pick<Call, "key" | "tags" | "began"> {
   sharedUntil: number;
 }
 
-type Cached<T, Types> = [Types] extends ["json"] ? Parsed<NonNullable<T>> : NonNullable<T>;
-
-/**
- * A cache on the application's own client. Create it once and share it.
- *
- * Values have their loaders' types, which suits a `codec` that restores them. `new Cache<"json">(client)` gives them the
- * types that the default codec returns, in which a `Date` is a string.
- */
-export class Cache<Types extends "loader" | "json" = "loader"> {
+/** A cache on the application's own client. Create it once and share it. */
+export class Cache {
   readonly #options: Required<CacheOptions>;
   readonly #prefix: string;
   readonly #context: NodeContext;
@@ -101,10 +94,10 @@ export class Cache<Types extends "loader" | "json" = "loader"> {
    * Returns the cached value, or loads and stores it. A loader's `null` or `undefined` means "does not exist", and is
    * returned as `null`. Rejects with errors of the loader or the codec, never with those of the server.
    */
-  async getOrLoad<T>(key: string, loader: () => T | PromiseLike<T>, options?: LoadOptions): Promise<Cached<T, Types> | null> {
+  async getOrLoad<T>(key: string, loader: () => T | PromiseLike<T>, options?: LoadOptions): Promise<NonNullable<T> | null> {
     const { ttlMs, tags } = withDefaults<Required<LoadOptions>>({ ttlMs: this.#options.ttlMs, tags: [] }, options);
     const call = { key: this.#fullKey(key), loader, ttlMs, tags, began: ++this.#clock };
-    if (this.#wouldDeadlock(call.key)) return this.#decode(this.#encode(await loader())) as Cached<T, Types> | null;
+    if (this.#wouldDeadlock(call.key)) return this.#decode(this.#encode(await loader())) as NonNullable<T> | null;
     let lookup = await (this.#isBeingRemoved(call) ? this.#lookUp(call) : this.#joinLookup(call));
     let waitingSince;
     for (;;) {
@@ -117,12 +110,12 @@ export class Cache<Types extends "loader" | "json" = "loader"> {
       lookup.lease = undefined;
       if (value !== UNDECODABLE) {
         if (lease) setImmediate(() => void this.#load(call, lease).then((result) => "error" in result && this.#report(result.error)));
-        return value as Cached<T, Types> | null;
+        return value as NonNullable<T> | null;
       }
       waitingSince ??= performance.now();
       const result = await (lease ? this.#load(call, lease) : this.#share(call, lookup, performance.now() - waitingSince));
       if (result && "error" in result) throw result.error;
-      if (result) return this.#decode(result.text) as Cached<T, Types> | null;
+      if (result) return this.#decode(result.text) as NonNullable<T> | null;
       lookup = await this.#poll(call, waitingSince);
     }
   }

@@ -1,7 +1,7 @@
 // Compiled against the installed package, never run.
 
 import { Cluster, Redis } from "ioredis";
-import { Cache } from "larder-cache";
+import { Cache, type Parsed } from "larder-cache";
 import { createClient, createCluster, RESP_TYPES } from "redis";
 
 const cache = new Cache(new Redis(), { codec: JSON, onError: console.error });
@@ -19,8 +19,7 @@ export const certain: { id: number } = await cache.getOrLoad("k", find);
 
 declare function findOrder(): Promise<{ at: Date; lines: { sent?: Date; count: number }[] } | undefined>;
 export const loaded: Date | undefined = (await cache.getOrLoad("k", findOrder))?.at;
-export const generic = <T,>(of: Cache, loader: () => Promise<T>): Promise<T | null> => of.getOrLoad("k", loader);
-const order = await new Cache<"json">(new Redis()).getOrLoad("k", findOrder);
-export const parsed: { at: string; lines: { sent?: string; count: number }[] } | null = order;
+declare const order: Parsed<Awaited<ReturnType<typeof findOrder>>>;
+export const parsed: { at: string; lines: { sent?: string; count: number }[] } | undefined = order;
 // @ts-expect-error: JSON turns a Date into a string
 order?.at.getTime();
