@@ -12,6 +12,14 @@ fn start(folder: &Path, more: &[(&str, &str)]) -> Node {
     Node::start_with(&flags)
 }
 
+/// Gives the next node in this folder fixed hash seeds. They decide which keys share their bits in the marks with changed ones,
+/// and are left out too. With random seeds and 5,000 changed keys, one start in 20 has such a key.
+fn fix_hash_seeds(folder: &Path) {
+    let seeds: [u64; 2] = [0xC842_17C5_D80B_0819, 0xEF82_AF82_4DDC_C98C];
+    let header = [*b"LRDMARK1", seeds[0].to_ne_bytes(), seeds[1].to_ne_bytes()];
+    fs::write(folder.join("hot.marks"), header.as_flattened()).expect("a file can be written");
+}
+
 fn stop(mut node: Node) {
     node.terminate();
     assert!(node.wait_for_exit().success());
@@ -117,6 +125,7 @@ fn preloading_does_not_undo_writes_and_deletes() {
 fn preloading_restores_tags_and_skips_invalidated_keys() {
     const KEYS: usize = 20_000;
     let home = Launch::new();
+    fix_hash_seeds(home.folder());
     let mut node = start(home.folder(), &[]);
     (0..KEYS).for_each(|number| node.send(&format!("CACHE.SET key:{number} value TAGS 2 all t{}", number % 4)));
     (0..KEYS).for_each(|_| node.expect("OK"));
