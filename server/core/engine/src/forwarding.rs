@@ -417,9 +417,7 @@ impl Forwarding {
         }
         self.timed_reads.extend(forwarded.timed_read());
         self.mget_waits -= usize::from(forwarded.lease_wait.role == LeaseRole::GetMany);
-        let lease = forwarded.lease();
-        let is_reread = forwarded.lease_wait.is_reread;
-        let lease_until_ms = forwarded.lease_wait.load_ms.map_or(u64::MAX, |load_ms| now_ms + load_ms);
+        let lease = forwarded.lease().map(|lease| (lease, forwarded.options.clone(), forwarded.lease_wait));
         if forwarded.cancel_reply.is_some() {
             client.take_unblocked();
         }
@@ -433,11 +431,11 @@ impl Forwarding {
         };
         let output_offset = forwarded.output_offset;
         self.pending.pop_front();
-        if let Some(lease) = lease {
+        if let Some((lease, options, wait)) = lease {
             if lease.token != leases::NO_TOKEN {
-                pool_waits.note_remote_holder(lease.db, &lease.key, client, lease_until_ms);
+                pool_waits.note_remote_holder(lease.db, &lease.key, client, wait.load_end_ms(now_ms));
             }
-            self.add_lease(lease, is_reread, lease_until_ms, view);
+            self.add_lease(lease, options, wait, view, now_ms);
         }
         Some((output_offset, outcome))
     }

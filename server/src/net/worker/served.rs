@@ -351,6 +351,9 @@ impl ServedConnection {
         if !self.connection.is_idle() || session.is_subscriber() || session.is_monitor() || has_relay {
             return false;
         }
+        if session.stays_on_worker(self.worker.engine.clock.steady_ms()) {
+            return false;
+        }
         // The reference is dead once the node is stopping.
         self.moves_to = self.worker.channels.workers[to].upgrade();
         if self.moves_to.is_some() {

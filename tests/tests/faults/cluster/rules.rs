@@ -252,13 +252,17 @@ fn forwarded_waits_leave_the_loader_a_connection_of_its_pool() {
 #[test]
 fn a_forwarded_client_that_reads_twice_fills_after_each_deletion() {
     let _turn = side_by_side();
-    let (cluster, [key, _]) = cluster_with_remote_keys();
-    let read = format!("GET {key}");
-    let mut client = cluster.client(0);
-    for _ in 0..3 {
-        client.check_all(&[&read, &read], "nil");
-        client.check(&format!("SET {key} v"), "OK");
-        client.check(&format!("DEL {key}"), "1");
+    // Each of these options gives the client's requests another connection between the nodes.
+    for option in ["HELLO 2", "HELLO 3", "CLIENT NO-TOUCH ON"] {
+        let (cluster, [key, _]) = cluster_with_remote_keys();
+        let read = format!("GET {key}");
+        let mut client = cluster.client(0);
+        assert!(!client.call(option).is_error());
+        for _ in 0..3 {
+            client.check_all(&[&read, &read], "nil");
+            client.check(&format!("SET {key} v"), "OK");
+            client.check(&format!("DEL {key}"), "1");
+        }
     }
 }
 

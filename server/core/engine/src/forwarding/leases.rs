@@ -9,11 +9,14 @@ use super::{ForwardedRequest, Forwarding, RETRY_MS};
 use crate::clients::{Client, Clients};
 use crate::cluster::ClusterView;
 use crate::key_watchers::{PoolWaits, WaitCycle};
-use crate::peer_reply::{OutgoingRequest, RemoteLease, encode_request};
+use crate::peer_reply::{OutgoingRequest, PeerConnectionOptions, RemoteLease, encode_request};
 use larder_wire::slot;
 
 /// The maximum number of leases on other nodes to remember for a connection. Older ones end by timeout.
 const LEASES_MAX: usize = 64;
+
+/// For how long after a nil its caller may read again, or its report may still be on the way.
+const YOUNG_NIL_MS: u64 = 1000;
 
 /// The token for a nil that the other node does not know of.
 pub(super) const NO_TOKEN: u64 = 0;
@@ -21,7 +24,8 @@ pub(super) const NO_TOKEN: u64 = 0;
 /// A lease that the client has not answered with a write.
 pub(super) struct OpenLease {
     lease: RemoteLease,
-    /// When its load must have ended, in `Clock::steady_ms`.
+    /// When the client got nil, and when its load must have ended, in `Clock::steady_ms`.
+    since_ms: u64,
     until_ms: u64,
     is_read_again: bool,
 }
@@ -91,6 +95,11 @@ impl RemoteLeaseWait {
         !self.may_wait || self.until_ms.is_some_and(|until_ms| now_ms >= until_ms)
     }
 
+    /// When a load that begins now must have ended.
+    pub(super) fn load_end_ms(&self, now_ms: u64) -> u64 {
+        self.load_ms.map_or(u64::MAX, |load_ms| now_ms + load_ms)
+    }
+
     /// When the wait began, if there was one.
     pub(super) fn waited_since_ms(&self) -> Option<u64> {
         self.until_ms.and(self.since_ms)
@@ -105,6 +114,11 @@ impl Forwarding {
         let just_granted = self.pending.iter().filter_map(ForwardedRequest::lease);
         let leases = std::mem::take(&mut self.leases).into_iter().map(|open| open.lease).chain(just_granted);
         leases.filter(|lease| lease.token != NO_TOKEN).collect()
+    }
+
+    /// Whether the client has just got nil from another node, and has not sent the value yet.
+    pub fn has_young_nil(&self, now_ms: u64) -> bool {
+        self.leases.front().is_some_and(|newest| now_ms < newest.since_ms + YOUNG_NIL_MS)
     }
 
     /// Notes that the client has sent another request, which may end the waits in front of it. `None` stands for an invalid one.
@@ -187,8 +201,15 @@ impl Forwarding {
         false
     }
 
-    /// Remembers a nil that the client has got, unless it has sent the key's value already.
-    pub(super) fn add_lease(&mut self, lease: RemoteLease, is_reread: bool, until_ms: u64, view: &ClusterView) {
+    /// Remembers a nil that the client has got, unless it has sent the key's value already. `options` and `wait` are its read's.
+    pub(super) fn add_lease(
+        &mut self,
+        lease: RemoteLease,
+        options: PeerConnectionOptions,
+        wait: RemoteLeaseWait,
+        view: &ClusterView,
+        now_ms: u64,
+    ) {
         let is_fill =
             |later: &ForwardedRequest| later.lease_wait.role == LeaseRole::Set && later.key() == Some(&lease.key);
         let is_of_key = |OpenLease { lease: known, .. }: &OpenLease| known.db == lease.db && known.key == lease.key;
@@ -197,13 +218,16 @@ impl Forwarding {
             && let Some(to) = view.primary_id_of(slot::of(&lease.key).number())
         {
             let words = [&b"CLUSTER"[..], b"MISSED", &lease.key, b"AGAIN"];
-            let request = encode_request(words.into_iter().take(if is_reread { 4 } else { 3 }));
-            self.outgoing.push(OutgoingRequest { db: Some(lease.db), ..OutgoingRequest::without_reply(to, request) });
+            let request = encode_request(words.into_iter().take(if wait.is_reread { 4 } else { 3 }));
+            // On the read's connection, the report joins the client's first nil and arrives before its write.
+            let report = OutgoingRequest::without_reply(to, request);
+            self.outgoing.push(OutgoingRequest { db: Some(lease.db), options, ..report });
         }
         if !self.pending.iter().take(LEASES_MAX).any(is_fill) {
             let is_read_again = self.leases.iter().any(is_of_key);
             self.leases.truncate(LEASES_MAX - 1);
-            self.leases.push_front(OpenLease { lease, until_ms, is_read_again });
+            let until_ms = wait.load_end_ms(now_ms);
+            self.leases.push_front(OpenLease { lease, since_ms: now_ms, until_ms, is_read_again });
         }
     }
 }

@@ -93,6 +93,12 @@ impl Session {
         }
     }
 
+    /// Whether the connection must not move to another worker now. Each worker has its own connections to other nodes, and these
+    /// take a caller's two reads for one load only if both come on the same connection, before the write.
+    pub fn stays_on_worker(&self, now_ms: u64) -> bool {
+        !self.leases.is_shared && self.forwarding.as_ref().is_some_and(|forwarding| forwarding.has_young_nil(now_ms))
+    }
+
     /// Releases the connection's leases on other nodes when it closes, so that other clients can get them.
     pub fn release_remote_leases(&mut self, engine: &Engine) {
         let Some(forwarding) = &mut self.forwarding else { return };

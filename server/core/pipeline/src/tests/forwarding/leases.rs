@@ -88,3 +88,31 @@ fn a_write_stays_behind_a_read_of_several_keys_and_ends_its_wait() {
     answer(&sent[0], "*1 *2 $-1 $1 v");
     assert_eq!(done(&mut client, 0).as_deref(), Some("*2 $-1 $1 v"));
 }
+
+#[test]
+fn a_second_nil_is_reported_on_the_connection_of_its_read() {
+    let mut client = client();
+    client.check("CLIENT NO-TOUCH ON", "+OK");
+    let first = check_forwarded(&mut client, "GET foo", &[(3, "GET foo")]).remove(0);
+    grant(&first);
+    assert_eq!(done(&mut client, 0).as_deref(), Some("$-1"));
+    refuse(&check_forwarded(&mut client, "GET foo", &[(3, "GET foo")])[0], "-LEASED 500");
+    assert_eq!(done(&mut client, 0).as_deref(), Some("$-1"));
+    let reports = outgoing(&mut client);
+    assert_eq!(shown(&reports), [(3, "CLUSTER MISSED foo AGAIN".to_owned())]);
+    assert!(first.options.is_quiet);
+    assert_eq!(reports[0].options, first.options);
+}
+
+#[test]
+fn a_loader_stays_on_its_worker_until_it_writes_or_for_a_second() {
+    let stays = |client: &TestClient, now_ms| client.session.stays_on_worker(now_ms);
+    let mut client = client();
+    assert!(!stays(&client, 0));
+    grant(&check_forwarded(&mut client, "GET foo", &[(3, "GET foo")])[0]);
+    assert_eq!(done(&mut client, 0).as_deref(), Some("$-1"));
+    assert!(stays(&client, 999));
+    assert!(!stays(&client, 1000));
+    check_forwarded(&mut client, "SET foo v", &[(3, "SET foo v")]);
+    assert!(!stays(&client, 0));
+}
