@@ -87,11 +87,7 @@ pub(super) async fn read(server: &mut Server, options: &Options<'_>) -> Result<S
         let kind = match table_type.as_str() {
             "VIEW" => view_kind(&table, views.remove(&table).unwrap_or_default()),
             "SEQUENCE" => RelationKind::Unlogged("a sequence".to_owned()),
-            _ if has_merges && engine == "MyISAM" => {
-                RelationKind::Unlogged("a MyISAM table, which may be changed through a MERGE table".to_owned())
-            }
-            _ if LOGGED_ENGINES.iter().any(|it| it.eq_ignore_ascii_case(&engine)) => RelationKind::Table,
-            _ => RelationKind::Unlogged(format!("a table of the engine '{engine}'")),
+            _ => table_kind(&engine, has_merges),
         };
         // The log shows a deletion from a system-versioned table as an update, and its history as rows.
         if table_type == "BASE TABLE" {
@@ -139,6 +135,17 @@ pub(super) async fn read(server: &mut Server, options: &Options<'_>) -> Result<S
     result.catalog.search_path = options.loads.database.iter().cloned().collect();
     result.catalog.ignores_case = options.ignores_case;
     Ok(result)
+}
+
+/// `has_merges` is whether the server has any `MERGE` table.
+fn table_kind(engine: &str, has_merges: bool) -> RelationKind {
+    if has_merges && engine == "MyISAM" {
+        RelationKind::Unlogged("a MyISAM table, which may be changed through a MERGE table".to_owned())
+    } else if LOGGED_ENGINES.iter().any(|it| it.eq_ignore_ascii_case(engine)) {
+        RelationKind::Table
+    } else {
+        RelationKind::Unlogged(format!("a table of the engine '{engine}'"))
+    }
 }
 
 async fn select<const N: usize>(server: &mut Server, columns: &str, from: &str) -> Result<Vec<[String; N]>, LogError> {
