@@ -25,6 +25,7 @@ fn postgres() {
         (format!("jdbc:{url}?currentSchema=EU,public"), "eu"),
         (format!("{url}?search_path=eu&ssl=prefer&uselibpqcompat=true"), "eu"),
         (format!("{}?host={}&host={address}", url.replace(&address, ""), free_address()), "honey"),
+        (format!("{url}?options=-csearch_path%3Deu&options=-cwork_mem%3D9MB"), "honey"),
         (format!("{after_dead_host}?target_session_attrs=read-write"), "honey"),
         (format!("{after_dead_host}?target_session_attrs=prefer-standby"), "honey"),
     ] {
@@ -48,6 +49,21 @@ fn postgres() {
     let file = origins(&shop, &format!("url = '{url}?role=guest'"), &[list]);
     let output = Launch::new().args(&format!("origins check {file}")).run();
     assert!(!output.status.success() && output.stdout.contains("permission denied"), "{output:?}");
+}
+
+#[test]
+#[cfg_attr(any(missing = "postgres", missing = "initdb"), ignore = "needs postgres and initdb")]
+fn postgres_reads_dates_in_the_order_of_the_application() {
+    let shop = shop(DatabaseKind::Postgres);
+    let check = |options: &str, expected: &str| {
+        let url = format!("{}{options}", shop.url());
+        assert_eq!(start_with_url(&shop, &url, "SELECT {id}::date").text("GET p:01.02.2020"), expected, "{url}");
+    };
+    check("?options=-cDateStyle%3DISO,MDY", "2020-01-02");
+    check("?options=-cDateStyle%3DISO,DMY", "2020-02-01");
+    check("?variables[datestyle]=German", "2020-02-01");
+    shop.execute("ALTER ROLE shop SET DateStyle = 'SQL, DMY'");
+    check("", "2020-02-01");
 }
 
 #[test]

@@ -17,12 +17,15 @@ pub(super) const LOCK_PAUSE: Duration = Duration::from_millis(25);
 /// A statement keeps its locks while it waits for the next one. If a migration then needs one of them, the server aborts
 /// the migration after `deadlock_timeout`. So each wait ends long before that, and the caller tries again.
 ///
+/// `DateStyle` fixes only how dates are written. The order of day and month in a query stays the application's.
+///
 /// `of_url` has the names and values of further settings, which these override.
 pub(super) fn of_postgres(mode: &str, timeout: Duration, of_url: &[(String, String)]) -> String {
     let call = |(name, value): &(String, String)| format!("set_config({}, {}, true), ", literal(name), literal(value));
     format!(
         "SET TRANSACTION ISOLATION LEVEL {mode}; SELECT WHERE concat({}\
          set_config('statement_timeout', '{}', true), set_config('extra_float_digits', '3', true), \
+         set_config('DateStyle', 'ISO', true), \
          set_config('lock_timeout', \
          least(100, ceil(100 * date_part('epoch', current_setting('deadlock_timeout')::interval)))::text, true)) = '';",
         of_url.iter().map(call).collect::<String>(),

@@ -164,8 +164,8 @@ fn wanted_kinds(text: Option<&str>) -> Result<&'static [ServerKind], OriginFileP
 
 fn settings(url: &DatabaseUrl) -> Result<Vec<(String, String)>, OriginFileProblem> {
     let is_zone = |name: &str| name.eq_ignore_ascii_case("timezone");
-    let mut settings: Vec<(String, String)> =
-        url.group("variables").map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    let mut settings = Vec::from_iter(variable("PGDATESTYLE").map(|style| ("DateStyle".to_owned(), style)));
+    settings.extend(url.group("variables").map(|(name, value)| (name.to_owned(), value.to_owned())));
     // Prisma's `schema` is one name, in its exact case.
     let schema = url.text("schema").map(|name| format!("\"{}\"", name.replace('"', "\"\"")));
     settings.extend(url.text("search_path").or(schema).map(|path| ("search_path".to_owned(), path)));
@@ -188,16 +188,13 @@ fn settings(url: &DatabaseUrl) -> Result<Vec<(String, String)>, OriginFileProble
     Ok(settings)
 }
 
-/// Joins `PGOPTIONS`, and each `options=FLAGS` and `options[NAME]=VALUE` of the URL.
+/// Joins the last `options=FLAGS` of the URL, or else `PGOPTIONS`, and each `options[NAME]=VALUE`.
 fn server_flags(url: &DatabaseUrl) -> Option<String> {
-    let mut flags: Vec<String> = variable("PGOPTIONS").into_iter().collect();
-    for (name, value) in &url.options {
-        if name == "options" {
-            flags.push(value.clone());
-        } else if let Some(setting) = name.strip_prefix("options[").and_then(|it| it.strip_suffix(']')) {
-            let assignment = format!("{setting}={value}").replace('\\', "\\\\").replace(' ', "\\ ");
-            flags.push(format!("-c {assignment}"));
-        }
+    let mut flags: Vec<String> = url.option(&["options"]).or_else(|| variable("PGOPTIONS")).into_iter().collect();
+    flags.retain(|text| !text.is_empty());
+    for (setting, value) in url.group("options") {
+        let assignment = format!("{setting}={value}").replace('\\', "\\\\").replace(' ', "\\ ");
+        flags.push(format!("-c {assignment}"));
     }
     (!flags.is_empty()).then(|| flags.join(" "))
 }

@@ -83,7 +83,7 @@ impl PostgresConnection {
     /// Connects with only such startup parameters as a pooler accepts.
     pub(in crate::sql) async fn open(address: &PostgresAddress) -> Result<PostgresConnection, SqlError> {
         let name = address.application_name.as_str();
-        let parameters = [("application_name", name), ("DateStyle", "ISO, MDY"), ("TimeZone", "UTC")];
+        let parameters = [("application_name", name), ("TimeZone", "UTC")];
         PostgresConnection::open_with(address, &parameters).await
     }
 
