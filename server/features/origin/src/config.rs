@@ -14,9 +14,10 @@ use crate::health::BreakerTerms;
 use crate::http::{self, HttpOrigin};
 use crate::origin::{Backend, Origin, OriginLimits};
 use crate::pattern::{KeyPattern, PatternError, Template};
+use crate::places::Places;
 use crate::source::{Shape, Source, TAGS_MAX};
 use crate::source_index::SourceIndex;
-use crate::url::{dialect_of, password_in};
+use crate::url::{around_password, dialect_of, password_in};
 pub use definition::KeyPrefix;
 pub(crate) use definition::{FileLog, TablePlace};
 use definition::{MappingEntry, OriginEntry, SourceEntry};
@@ -221,8 +222,9 @@ fn url_in(fields: &mut Fields<'_>, field: &str, advice: &'static str) -> Parsed<
     }
 }
 
-fn origin(name: String, url: &str, fields: &mut Fields<'_>) -> Parsed<Arc<Origin>> {
-    let limits = limits(fields)?;
+/// `earlier` is the origin that it replaces at the same server.
+fn origin(name: String, url: &str, fields: &mut Fields<'_>, earlier: Option<&Origin>) -> Parsed<Arc<Origin>> {
+    let limits = limits(fields, earlier)?;
     let scheme = url.split(':').next().unwrap_or_default();
     let dialect = dialect_of(url);
     let (secret, ca_file) = match (scheme, dialect) {
@@ -262,9 +264,11 @@ fn origin(name: String, url: &str, fields: &mut Fields<'_>) -> Parsed<Arc<Origin
     Ok(Arc::new(origin))
 }
 
-fn limits(fields: &mut Fields<'_>) -> Parsed<OriginLimits> {
+fn limits(fields: &mut Fields<'_>, earlier: Option<&Origin>) -> Parsed<OriginLimits> {
+    let connections = fields.number("connections", 1..=1000)?.unwrap_or(8) as usize;
     let limits = OriginLimits {
-        connections: fields.number("connections", 1..=1000)?.unwrap_or(8) as usize,
+        connections,
+        places: Places::new(connections, earlier.map(|origin| &origin.limits.places)),
         pending_max: fields.number("queue", 1..=100_000)?.unwrap_or(10_000),
         requests_per_second: fields.number("load-rate", 1..=1_000_000)?,
         timeout: fields.duration("timeout", Duration::from_secs(3))?,
@@ -295,7 +299,11 @@ impl OriginFile {
         let mark = fields.mark();
         let origin = match previous.origins_by_name.get(&name) {
             Some(earlier) if earlier.url == url && fields.confirm(&earlier.definition) => earlier.origin.clone(),
-            _ => origin(name.clone(), &url, fields)?,
+            // Requests that hang at another server must not delay those to this one.
+            Some(earlier) if around_password(&earlier.url) == around_password(&url) => {
+                origin(name.clone(), &url, fields, Some(&earlier.origin))?
+            }
+            _ => origin(name.clone(), &url, fields, None)?,
         };
         let entry =
             OriginEntry { origin: origin.clone(), url, definition: fields.read_since(mark), place: fields.place() };

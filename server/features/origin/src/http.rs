@@ -99,6 +99,7 @@ impl HttpOrigin {
 
     pub(crate) async fn load(&self, load: &LoadRequest, parts: &[String]) -> Result<Loaded, LoadError> {
         let (source, notes) = (&load.source, &load.source.notes);
+        let _place = source.origin.limits.places.take().await;
         let key_path = source.request.render(|path, part| path.extend(utf8_percent_encode(&parts[part], ESCAPED)));
         let mut path = format!("{}{key_path}", self.url.path().trim_end_matches('/'));
         let mut stored = load.old_value.as_deref().zip(notes.get(&load.key).and_then(|note| note.revalidation));

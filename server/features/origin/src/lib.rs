@@ -22,6 +22,7 @@ mod origin;
 mod origins;
 mod pattern;
 mod pattern_index;
+mod places;
 mod scheduler;
 mod source;
 mod source_index;

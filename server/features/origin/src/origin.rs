@@ -7,6 +7,7 @@ use crate::error::{FailureKind, LoadError};
 use crate::health::{Attempt, BreakerTerms, Health, Hold, Suspension};
 use crate::http::HttpOrigin;
 use crate::load::LoadRequest;
+use crate::places::Places;
 use crate::scheduler::{Lane, Scheduler, Ticket};
 use crate::source::{Source, SourceId};
 use crate::stats::{LoadCounts, OriginStats};
@@ -36,6 +37,7 @@ pub(crate) enum Backend {
 
 pub(crate) struct OriginLimits {
     pub(crate) connections: usize,
+    pub(crate) places: Places,
     /// The keys that are being loaded or wait for it.
     pub(crate) pending_max: u64,
     pub(crate) requests_per_second: Option<u64>,

@@ -76,7 +76,7 @@ impl SqlOrigin {
         limits: &OriginLimits,
     ) -> Result<SqlOrigin, OriginFileProblem> {
         let address = Arc::new(Address::parse(login, |warning| tracing::warn!(origin = name, "{warning}"))?);
-        let pool = Pool::new(address.clone(), limits.connections, limits.timeout);
+        let pool = Pool::new(address.clone(), limits.places.clone(), limits.timeout);
         Ok(SqlOrigin { address, pool, unusable_bulks: Mutex::default() })
     }
 

@@ -56,6 +56,13 @@ pub(crate) fn password_in(url: &str) -> Option<&str> {
     of_user.or_else(|| url.split(['?', '&']).find_map(|option| option.strip_prefix("password=")))
 }
 
+/// What a URL has before and after its password.
+pub(crate) fn around_password(url: &str) -> (&str, &str) {
+    let Some(password) = password_in(url) else { return (url, "") };
+    let start = password.as_ptr().addr() - url.as_ptr().addr();
+    (&url[..start], &url[start + password.len()..])
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

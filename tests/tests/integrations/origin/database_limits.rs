@@ -39,6 +39,35 @@ fn check_abandoned_queries(shop: &Database, query: &str) {
     });
 }
 
+/// Each edit of an origin's settings replaces its pool, while the queries of the old one go on.
+fn check_reloads(shop: &Database, query: &str) {
+    let rules = [rule("slow", query, "")];
+    let file = |retries: usize| origins(shop, &format!("connections = 2\nretries = {retries}"), &rules);
+    let mut node = start(&file(0));
+    let mut admin = shop.connect();
+    let mut readers = Vec::new();
+    for retries in 1..=3 {
+        node.check(&format!("CONFIG SET origins {}", file(retries)), "OK");
+        wait_long(WAIT_MAX, "the origin is new", || (stat(&mut node, "requests") == 0, node.log()));
+        for _ in 0..2 {
+            let mut reader = node.connect();
+            reader.send(&format!("GET slow:{}", readers.len()));
+            readers.push(reader);
+        }
+        wait_long(WAIT_MAX, "both loads are admitted", || {
+            (stat(&mut node, "requests") == 2, node.text("INFO origins"))
+        });
+    }
+    wait_long(WAIT_MAX, "all queries have ended", || {
+        let count = running(shop.product, &mut admin);
+        assert!(count <= 2, "{count} queries at once");
+        (stat(&mut node, "pending") == 0, node.log())
+    });
+    for mut reader in readers {
+        reader.expect(r#""1""#);
+    }
+}
+
 fn check_query_that_catches_its_cancel(shop: &Database) {
     shop.execute(
         "CREATE TABLE released (at INT); CREATE FUNCTION stubborn() RETURNS INT LANGUAGE plpgsql AS $$ BEGIN
@@ -136,6 +165,7 @@ const LONG: &str = "concat('v', repeat('x', CASE WHEN {id:int} = 2 THEN 67108864
 fn postgres() {
     let shop = shop(DatabaseKind::Postgres);
     check_abandoned_queries(&shop, "SELECT 1 FROM pg_sleep(3600)");
+    check_reloads(&shop, "SELECT 1 FROM pg_sleep(1)");
     check_query_that_catches_its_cancel(&shop);
     check_silent_failover(&shop, "pg_sleep(0.2) IS NOT NULL");
     shop.execute("CREATE DATABASE west ENCODING 'LATIN1' TEMPLATE template0");
@@ -150,6 +180,7 @@ fn mariadb() {
     let shop = shop(DatabaseKind::MariaDb);
     shop.execute("CREATE PROCEDURE slow(n INT) SELECT SLEEP(3600)");
     check_abandoned_queries(&shop, "CALL slow({id:int})");
+    check_reloads(&shop, "SELECT SLEEP(1) + 1");
     check_procedure_that_outlasts_its_cancel(&shop);
     shop.execute(
         "CREATE PROCEDURE meddle() BEGIN SET time_zone = '+09:00', @left = 'left'; SET SESSION TRANSACTION READ WRITE; SELECT 'done'; END",

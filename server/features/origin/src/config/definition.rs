@@ -3,11 +3,12 @@
 //! A definition consists of the fields and files that were read to build something. So a new field is covered without
 //! being listed here.
 
-use super::{OriginFile, OriginFileError, OriginFileProblem, password_in};
+use super::{OriginFile, OriginFileError, OriginFileProblem};
 use crate::capture::{CaptureDefinition, Target};
 use crate::origin::Origin;
 use crate::pattern::PartType;
 use crate::source::Source;
+use crate::url::around_password;
 use larder_base::quote::string_literal;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -63,11 +64,7 @@ impl OriginEntry {
     ///
     /// A node stores it across restarts and upgrades, so the hashed text must not change.
     pub(crate) fn meaning(&self) -> u64 {
-        let url = self.url.as_str();
-        let (head, tail) = password_in(url).map_or((url, ""), |password| {
-            let start = password.as_ptr().addr() - url.as_ptr().addr();
-            (&url[..start], &url[start + password.len()..])
-        });
+        let (head, tail) = around_password(&self.url);
         let optional = |text: Option<&str>| {
             text.map_or_else(|| "None".to_owned(), |text| format!("Some({})", string_literal(text)))
         };

@@ -8,11 +8,12 @@ use super::failures::SqlError;
 use super::rows::RowSink;
 use super::statement::{QueryOutcome, ResultColumn, Statement};
 use crate::error::{FailureKind, LoadError};
+use crate::places::Places;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// A connection that has been idle for longer is not used again. Firewalls drop such connections silently.
@@ -30,7 +31,7 @@ pub(super) struct Pool {
     address: Arc<Address>,
     /// The time after which the server ends a query by itself.
     timeout: Duration,
-    places: Arc<Semaphore>,
+    places: Places,
     idle: Arc<Mutex<IdleConnections>>,
 }
 
@@ -82,13 +83,13 @@ enum LoanState {
 }
 
 impl Pool {
-    pub(super) fn new(address: Arc<Address>, places: usize, timeout: Duration) -> Pool {
-        Pool { address, timeout, places: Arc::new(Semaphore::new(places)), idle: Arc::default() }
+    pub(super) fn new(address: Arc<Address>, places: Places, timeout: Duration) -> Pool {
+        Pool { address, timeout, places, idle: Arc::default() }
     }
 
     /// Waits for a place, and connects if no connection is idle. The caller limits the time.
     pub(super) async fn lend(&self) -> Result<Loan<'_>, LoadError> {
-        let place = self.places.clone().acquire_owned().await.expect("the semaphore is never closed");
+        let place = self.places.take().await;
         let (idle, generation) = {
             let mut idle = self.idle.lock();
             (idle.take(), idle.generation)

@@ -6,6 +6,7 @@ use crate::error::{FailureKind, LoadError};
 use crate::host::TICK;
 use crate::load::{BULK_MAX, spawn_loads};
 use crate::origin::with_jitter;
+use crate::places::Places;
 use crate::source::Source;
 use crate::sql::driver::Statement;
 use crate::sql::pool::Pool;
@@ -125,7 +126,7 @@ async fn warm_keys(source: &Source, query: &str) -> Result<Vec<Vec<u8>>, LoadErr
         Ok(())
     };
     let statement = Statement { row_bytes_max: ROW_BYTES_MAX, ..Statement::of(query) };
-    let pool = Pool::new(source.origin.sql().address.clone(), 1, WARM_TIMEOUT);
+    let pool = Pool::new(source.origin.sql().address.clone(), Places::new(1, None), WARM_TIMEOUT);
     pool.lend().await?.query(&statement, Instant::now() + WARM_TIMEOUT, &mut add).await?;
     Ok(keys)
 }
