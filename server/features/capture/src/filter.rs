@@ -126,7 +126,8 @@ impl ColumnTest {
         match self {
             // MySQL may take the date 0000-00-00 for NULL, and PostgreSQL a composite value whose fields are.
             ColumnTest::IsNull => match (dialect, column.spelling) {
-                (Dialect::Mysql, Spelling::Date | Spelling::Timestamp) | (Dialect::Postgres, Spelling::Unknown) => None,
+                (Dialect::Mysql, Spelling::Date | Spelling::Timestamp) if may_be_zero_date(value) => None,
+                (Dialect::Postgres, Spelling::Unknown) => None,
                 _ => Some(false),
             },
             ColumnTest::Value => truth(),
@@ -146,6 +147,11 @@ impl ColumnTest {
             ColumnTest::Other => None,
         }
     }
+}
+
+/// A `DATE` is a text. A `DATETIME` or `TIMESTAMP` has the log's bytes: a big-endian number, the former with its first bit set.
+fn may_be_zero_date(value: &[u8]) -> bool {
+    value.starts_with(b"0000-00-00") || matches!(value, [0 | 0x80, 0, ..])
 }
 
 /// Two texts of one class may differ for the column's collation, and so may equal ones whose padding a cast removes.

@@ -169,3 +169,28 @@ fn a_count_that_needs_old_rows_is_named_and_costs_no_second_query() {
     check_steps(&shop, &mut node, "n:1 n:2", &[("DELETE FROM issues WHERE id = 1000", "n:2=199")]);
     assert!(!check().contains("The log lacks"));
 }
+
+#[test]
+#[cfg_attr(any(missing = "mariadbd", missing = "mariadb-install-db"), ignore = "needs mariadbd and mariadb-install-db")]
+fn mariadb_ignores_rows_with_a_time_of_deletion_but_not_the_zero_date() {
+    let shop = Database::start_with_log(DatabaseKind::MariaDb);
+    let types = ["DATE NULL", "DATETIME(6) NULL", "TIMESTAMP NULL", "DATE NOT NULL", "DATETIME NOT NULL"];
+    let mut rules = Vec::new();
+    for (at, column) in types.iter().enumerate() {
+        shop.execute(&format!("CREATE TABLE t{at} (id INT PRIMARY KEY, tenant INT, deleted {column})"));
+        let query = format!("SELECT concat('n', count(*)) FROM t{at} WHERE tenant = {{id:int}} AND deleted IS NULL");
+        rules.push(rule(&format!("t{at}"), &query, ""));
+    }
+    let node = &mut start_node(&capturing_origins(&shop, "", &rules));
+    for (at, column) in types.iter().enumerate() {
+        // The server takes the zero date for NULL in a column that cannot be NULL.
+        let never = if column.ends_with("NOT NULL") { "'0000-00-00'" } else { "NULL" };
+        let steps = [
+            (format!("INSERT INTO t{at} VALUES (1, 1, '2024-01-01')"), String::new()),
+            (format!("SET sql_mode = ''; INSERT INTO t{at} VALUES (2, 1, {never})"), format!("t{at}:1=n1")),
+            (format!("SET sql_mode = ''; UPDATE t{at} SET deleted = '2024-01-02' WHERE id = 2"), format!("t{at}:1=n0")),
+            (format!("DELETE FROM t{at} WHERE id = 1"), String::new()),
+        ];
+        check_steps(&shop, node, &format!("t{at}:1"), &steps.each_ref().map(|(sql, keys)| (&**sql, &**keys)));
+    }
+}
