@@ -194,3 +194,26 @@ fn mariadb_ignores_rows_with_a_time_of_deletion_but_not_the_zero_date() {
         check_steps(&shop, node, &format!("t{at}:1"), &steps.each_ref().map(|(sql, keys)| (&**sql, &**keys)));
     }
 }
+
+#[test]
+#[cfg_attr(any(missing = "mariadbd", missing = "mariadb-install-db"), ignore = "needs mariadbd and mariadb-install-db")]
+fn mariadb_follows_a_list_that_ends_on_a_date_which_its_mode_forbids() {
+    let shop = Database::start_with_log(DatabaseKind::MariaDb);
+    shop.execute(
+        "SET sql_mode = ''; CREATE TABLE posts (id INT PRIMARY KEY, blog INT, place INT, day DATE, at DATETIME, title TEXT);
+         INSERT INTO posts VALUES (1, 1, 0, '2019-01-01', '2019-01-01', 'a'), (2, 1, 0, '2020-01-00', '2020-01-00 10:00', 'b'),
+           (3, 1, 0, '2021-01-01', '2021-01-01', 'c'); SET GLOBAL sql_mode = 'TRADITIONAL'",
+    );
+    let rules = [("d", "day"), ("a", "at"), ("p", "place, day")].map(|(prefix, order)| {
+        list(prefix, &format!("SELECT title AS t FROM posts WHERE blog = {{id:int}} ORDER BY {order} LIMIT 2"))
+    });
+    let node = &mut start_node(&capturing_origins(&shop, "", &rules));
+    for key in ["d:1", "a:1", "p:1"] {
+        for (id, expected) in [(1, r#"[{"t":"x"},{"t":"b"}]"#), (2, r#"[{"t":"x"},{"t":"x"}]"#)] {
+            let update = format!("SET sql_mode = ''; UPDATE posts SET title = 'x' WHERE id = {id}");
+            check_steps(&shop, node, key, &[(&update, &format!("{key}={expected}"))]);
+        }
+        shop.execute("SET sql_mode = ''; UPDATE posts SET title = IF(id = 1, 'a', 'b')");
+        sync(node);
+    }
+}

@@ -5,7 +5,7 @@
 use super::dependencies::Dependencies;
 use super::value_sets::ValueSet;
 use crate::analysis::{Binding, CaseCalls, TableRead};
-use crate::catalog::{Dialect, Equality};
+use crate::catalog::{Dialect, Equality, Spelling};
 use crate::page::{Page, SortColumn};
 use crate::read_set::ReadSetQuery;
 use std::collections::BTreeSet;
@@ -108,9 +108,9 @@ fn with_clause(dialect: Dialect, of: &Dependencies, read: &TableRead, page: &Pag
     let select = format!("SELECT {} {}", outputs.join(", "), rows.clauses());
     let edges: Vec<String> = (0..page.order.len()).map(|at| format!("larder_{at}")).collect();
     let has_no_edge = if page.order[0].has_nulls_first && page.order[0].has_rank(dialect) {
-        "NOT EXISTS (SELECT 1 FROM larder_edge)"
+        "NOT EXISTS (SELECT 1 FROM larder_edge)".to_owned()
     } else {
-        "(SELECT larder_0 FROM larder_edge) IS NULL"
+        format!("{} IS NULL", edge(dialect, &page.order, 0))
     };
     format!(
         "WITH larder_edge AS (SELECT {} FROM ({}) last_row), \
@@ -133,13 +133,22 @@ fn column_of_head(set: &ValueSet) -> Option<&str> {
     Some(column)
 }
 
+/// The edge's value in a sort column, or NULL if that is not known.
+fn edge(dialect: Dialect, order: &[SortColumn], at: usize) -> String {
+    if dialect == Dialect::Mysql && matches!(order[at].spelling, Spelling::Date | Spelling::Timestamp) {
+        // In a subquery's result, the zero date replaces any date that `sql_mode` forbids, such as 2020-01-00.
+        format!("(SELECT larder_{at} FROM larder_edge WHERE larder_{at} + 0 <> 0)")
+    } else {
+        format!("(SELECT larder_{at} FROM larder_edge)")
+    }
+}
+
 /// The condition for the rows that do not sort after the edge. In doubt, as with NULL in a later column, it holds.
 fn up_to_edge(dialect: Dialect, order: &[SortColumn], column: &dyn Fn(&str) -> String) -> String {
-    let compare = |at: usize, operator: &str| {
-        format!("{} {operator} (SELECT larder_{at} FROM larder_edge)", column(&order[at].name))
-    };
+    let compare =
+        |at: usize, operator: &str| format!("{} {operator} {}", column(&order[at].name), edge(dialect, order, at));
     let tie = |at: usize| {
-        let is_null = format!("{} IS NULL AND (SELECT larder_{at} FROM larder_edge) IS NULL", column(&order[at].name));
+        let is_null = format!("{} IS NULL AND {} IS NULL", column(&order[at].name), edge(dialect, order, at));
         // MySQL may take the date 0000-00-00 for NULL, and PostgreSQL a composite value whose fields are.
         if order[at].has_rank(dialect) { format!("({} OR {is_null})", compare(at, "=")) } else { compare(at, "=") }
     };
