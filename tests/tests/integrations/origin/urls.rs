@@ -64,6 +64,11 @@ fn postgres_reads_dates_in_the_order_of_the_application() {
     check("?variables[datestyle]=German", "2020-02-01");
     shop.execute("ALTER ROLE shop SET DateStyle = 'SQL, DMY'");
     check("", "2020-02-01");
+    // The variable replaces the role's whole setting.
+    let file = origins(&shop, "", &[rule("p", "SELECT {id}::date", "")]);
+    let launch = Launch::new().env("PGDATESTYLE", "ISO");
+    let args = format!("--bind 127.0.0.1 --port {} --origins {file}", launch.port());
+    launch.args(&args).node().check("GET p:01.02.2020", "2020-01-02");
 }
 
 #[test]

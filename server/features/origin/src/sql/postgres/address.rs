@@ -44,6 +44,7 @@ pub(in crate::sql) struct PostgresAddress {
     pub(super) user: String,
     pub(super) database: Option<String>,
     pub(super) application_name: String,
+    pub(super) date_style: Option<String>,
     /// Flags for the server's process.
     pub(super) options: Option<String>,
     /// The names and values of settings for each transaction, which also work through a pooler.
@@ -123,6 +124,7 @@ impl PostgresAddress {
             user,
             database,
             application_name: application_name.unwrap_or_else(|| "larder".to_owned()),
+            date_style: variable("PGDATESTYLE"),
             options: server_flags(url),
             settings: settings(url)?,
         })
@@ -164,8 +166,8 @@ fn wanted_kinds(text: Option<&str>) -> Result<&'static [ServerKind], OriginFileP
 
 fn settings(url: &DatabaseUrl) -> Result<Vec<(String, String)>, OriginFileProblem> {
     let is_zone = |name: &str| name.eq_ignore_ascii_case("timezone");
-    let mut settings = Vec::from_iter(variable("PGDATESTYLE").map(|style| ("DateStyle".to_owned(), style)));
-    settings.extend(url.group("variables").map(|(name, value)| (name.to_owned(), value.to_owned())));
+    let mut settings: Vec<(String, String)> =
+        url.group("variables").map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     // Prisma's `schema` is one name, in its exact case.
     let schema = url.text("schema").map(|name| format!("\"{}\"", name.replace('"', "\"\"")));
     settings.extend(url.text("search_path").or(schema).map(|path| ("search_path".to_owned(), path)));

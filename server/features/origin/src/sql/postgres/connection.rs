@@ -83,7 +83,8 @@ impl PostgresConnection {
     /// Connects with only such startup parameters as a pooler accepts.
     pub(in crate::sql) async fn open(address: &PostgresAddress) -> Result<PostgresConnection, SqlError> {
         let name = address.application_name.as_str();
-        let parameters = [("application_name", name), ("TimeZone", "UTC")];
+        let mut parameters = vec![("application_name", name), ("TimeZone", "UTC")];
+        parameters.extend(address.date_style.as_deref().map(|style| ("DateStyle", style)));
         PostgresConnection::open_with(address, &parameters).await
     }
 
