@@ -268,7 +268,7 @@ fn limits(fields: &mut Fields<'_>, earlier: Option<&Origin>) -> Parsed<OriginLim
     let connections = fields.number("connections", 1..=1000)?.unwrap_or(8) as usize;
     let limits = OriginLimits {
         connections,
-        places: Places::new(connections, earlier.map(|origin| &origin.limits.places)),
+        places: earlier.map_or_else(|| Places::new(connections), |origin| origin.limits.places.clone()),
         pending_max: fields.number("queue", 1..=100_000)?.unwrap_or(10_000),
         requests_per_second: fields.number("load-rate", 1..=1_000_000)?,
         timeout: fields.duration("timeout", Duration::from_secs(3))?,

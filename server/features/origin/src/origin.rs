@@ -37,7 +37,8 @@ pub(crate) enum Backend {
 
 pub(crate) struct OriginLimits {
     pub(crate) connections: usize,
-    pub(crate) places: Places,
+    /// Shared with the origin that this one has replaced, whose loads may still run or wait.
+    pub(crate) places: Arc<Places>,
     /// The keys that are being loaded or wait for it.
     pub(crate) pending_max: u64,
     pub(crate) requests_per_second: Option<u64>,

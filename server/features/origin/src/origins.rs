@@ -77,9 +77,10 @@ fn next_version() -> u64 {
     LAST_VERSION.fetch_add(1, Relaxed) + 1
 }
 
-/// Tells each origin which sources share it from now on, and what its log is read for.
+/// Tells each origin which sources share it from now on, how many requests it may run, and what its log is read for.
 fn announce_sources(file: &OriginFile) {
     for origin in &file.origins {
+        origin.limits.places.set_count(origin.limits.connections);
         origin.set_sources(file.sources_of(origin));
         if let Some(capture) = origin.capture() {
             capture.set_definition(file.capture_definition(origin));

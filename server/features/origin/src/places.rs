@@ -1,28 +1,32 @@
 //! The limit on the requests that run at a server at once. It holds across reloads of the origins file.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Each request takes an equal share of these. So the requests of two versions of an origin, with different limits, together
-/// never exceed the larger one.
+/// Each request takes an equal share of these, so a new limit only changes the share.
 const PERMITS: u32 = u32::MAX;
 
-#[derive(Clone)]
 pub(crate) struct Places {
     permits: Arc<Semaphore>,
-    share: u32,
+    count: AtomicU32,
 }
 
 impl Places {
-    /// The requests that hold a place of `earlier` count here, too.
-    pub(crate) fn new(count: usize, earlier: Option<&Places>) -> Places {
-        let permits = earlier.map_or_else(|| Arc::new(Semaphore::new(PERMITS as usize)), |it| it.permits.clone());
-        Places { permits, share: PERMITS / count as u32 }
+    pub(crate) fn new(count: usize) -> Arc<Places> {
+        Arc::new(Places { permits: Arc::new(Semaphore::new(PERMITS as usize)), count: AtomicU32::new(count as u32) })
+    }
+
+    /// Requests that have a place keep it.
+    pub(crate) fn set_count(&self, count: usize) {
+        self.count.store(count as u32, Relaxed);
     }
 
     /// Waits for a place, which is free again when the result is dropped.
     pub(crate) async fn take(&self) -> OwnedSemaphorePermit {
-        self.permits.clone().acquire_many_owned(self.share).await.expect("the semaphore is never closed")
+        let share = PERMITS / self.count.load(Relaxed);
+        self.permits.clone().acquire_many_owned(share).await.expect("the semaphore is never closed")
     }
 }
 
@@ -43,13 +47,13 @@ mod tests {
     #[test]
     fn a_new_limit_counts_the_requests_of_the_old_one() {
         for (before, after) in [(4, 4), (4, 2), (2, 7), (1, 1000), (1000, 999)] {
-            let old = Places::new(before, None);
-            let running = take_all(&old);
+            let places = Places::new(before);
+            let running = take_all(&places);
             assert_eq!(running.len(), before);
-            let new = Places::new(after, Some(&old));
-            assert_eq!(take_all(&new).len(), 0);
+            places.set_count(after);
+            assert_eq!(take_all(&places).len(), 0);
             drop(running);
-            assert_eq!(take_all(&new).len(), after);
+            assert_eq!(take_all(&places).len(), after);
         }
     }
 }

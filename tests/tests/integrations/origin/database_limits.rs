@@ -68,6 +68,31 @@ fn check_reloads(shop: &Database, query: &str) {
     }
 }
 
+/// Most loads are still queued when the limit falls.
+fn check_lowered_limit(shop: &Database) {
+    let rules = [rule("slow", "SELECT 1 FROM pg_sleep(0.3)", "")];
+    let file = |connections: usize| origins(shop, &format!("connections = {connections}"), &rules);
+    let mut node = start(&file(3));
+    let mut admin = shop.connect();
+    // No later query has to wait for a login.
+    node.check("MGET slow:a slow:b slow:c", r#"["1", "1", "1"]"#);
+    let mut reader = node.connect();
+    reader.send(&format!("MGET {}", Vec::from_iter((0..15).map(|id| format!("slow:{id}"))).join(" ")));
+    wait_long(WAIT_MAX, "the loads have begun", || (stat(&mut node, "requests") >= 6, node.text("INFO origins")));
+    node.check(&format!("CONFIG SET origins {}", file(1)), "OK");
+    wait_long(WAIT_MAX, "the origin is new", || (stat(&mut node, "requests") == 0, node.log()));
+    let now = admin.rows("SELECT clock_timestamp()::text")[0][0].clone().unwrap();
+    // A query that had its place just before may begin a moment later.
+    let later = format!(
+        "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND query_start > '{now}'::timestamptz + '0.5s'"
+    );
+    wait_long(WAIT_MAX, "all keys are loaded", || {
+        let count = admin.rows(&later).len();
+        assert!(count <= 1, "{count} queries at once");
+        (node.text("DBSIZE") == "18", node.log())
+    });
+}
+
 fn check_query_that_catches_its_cancel(shop: &Database) {
     shop.execute(
         "CREATE TABLE released (at INT); CREATE FUNCTION stubborn() RETURNS INT LANGUAGE plpgsql AS $$ BEGIN
@@ -166,6 +191,7 @@ fn postgres() {
     let shop = shop(DatabaseKind::Postgres);
     check_abandoned_queries(&shop, "SELECT 1 FROM pg_sleep(3600)");
     check_reloads(&shop, "SELECT 1 FROM pg_sleep(1)");
+    check_lowered_limit(&shop);
     check_query_that_catches_its_cancel(&shop);
     check_silent_failover(&shop, "pg_sleep(0.2) IS NOT NULL");
     shop.execute("CREATE DATABASE west ENCODING 'LATIN1' TEMPLATE template0");

@@ -31,7 +31,7 @@ pub(super) struct Pool {
     address: Arc<Address>,
     /// The time after which the server ends a query by itself.
     timeout: Duration,
-    places: Places,
+    places: Arc<Places>,
     idle: Arc<Mutex<IdleConnections>>,
 }
 
@@ -83,7 +83,7 @@ enum LoanState {
 }
 
 impl Pool {
-    pub(super) fn new(address: Arc<Address>, places: Places, timeout: Duration) -> Pool {
+    pub(super) fn new(address: Arc<Address>, places: Arc<Places>, timeout: Duration) -> Pool {
         Pool { address, timeout, places, idle: Arc::default() }
     }
 

@@ -126,7 +126,7 @@ async fn warm_keys(source: &Source, query: &str) -> Result<Vec<Vec<u8>>, LoadErr
         Ok(())
     };
     let statement = Statement { row_bytes_max: ROW_BYTES_MAX, ..Statement::of(query) };
-    let pool = Pool::new(source.origin.sql().address.clone(), Places::new(1, None), WARM_TIMEOUT);
+    let pool = Pool::new(source.origin.sql().address.clone(), Places::new(1), WARM_TIMEOUT);
     pool.lend().await?.query(&statement, Instant::now() + WARM_TIMEOUT, &mut add).await?;
     Ok(keys)
 }
