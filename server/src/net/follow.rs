@@ -153,8 +153,12 @@ pub fn run(runtime: Runtime, engine: &Arc<Engine>, upstream_changed: watch::Rece
 
 async fn follow(engine: &Arc<Engine>, mut upstream_changed: watch::Receiver<u64>) {
     let (mut last_error, mut retry_delay) = (String::new(), RetryDelay::default());
-    while !engine.is_stopping() {
+    loop {
+        // The wake-up is cleared first, or that of a stop could be lost.
         upstream_changed.borrow_and_update();
+        if engine.is_stopping() {
+            return;
+        }
         let failover_timeout = failover::step(engine);
         let goal = engine.replication.goal();
         let Some((host, port)) = goal.upstream.clone().filter(|_| !engine.loading.is_on()) else {
