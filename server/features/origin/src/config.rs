@@ -17,7 +17,7 @@ use crate::pattern::{KeyPattern, PatternError, Template};
 use crate::places::Places;
 use crate::source::{Shape, Source, TAGS_MAX};
 use crate::source_index::SourceIndex;
-use crate::url::{around_password, dialect_of, password_in};
+use crate::url::{dialect_of, password_in, server_of};
 pub use definition::KeyPrefix;
 pub(crate) use definition::{FileLog, TablePlace};
 use definition::{MappingEntry, OriginEntry, SourceEntry};
@@ -26,7 +26,7 @@ use larder_base::{secret, text_file};
 use larder_capture::Dialect;
 use larder_rules::rule_set::check_prefix;
 use larder_rules::{RULE_FIELDS, RuleError, RulePolicy, RuleValueError, duration_text};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -117,6 +117,8 @@ pub(crate) struct OriginFile {
     pub(crate) origins_by_name: BTreeMap<String, OriginEntry>,
     /// The sources by a digest of all their fields.
     sources_by_definition: BTreeMap<u64, Arc<Source>>,
+    /// The names of all `[origin.NAME]` tables, also of those that are still to be read.
+    table_names: BTreeSet<String>,
     /// The number in the name of the last origin that a table has given by its URL.
     last_url_number: usize,
 }
@@ -179,6 +181,7 @@ fn parse_after(path: &Path, text: &str, previous: &OriginFile, files: &FileLog) 
     let (origins, queries, rules) = (top.named_tables("origin")?, top.named_tables("query")?, top.tables("rule")?);
     let mappings = top.tables("invalidate")?;
     top.finish()?;
+    file.table_names = origins.iter().map(|(name, _)| name.clone()).collect();
     for (name, mut fields) in origins {
         let advice = "an origin needs one of url, url-env and url-file";
         let url = url_in(&mut fields, "url", advice)?.ok_or_else(|| fields.invalid("url", advice))?;
@@ -297,19 +300,33 @@ impl OriginFile {
         previous: &OriginFile,
     ) -> Parsed<Arc<Origin>> {
         let mark = fields.mark();
-        let origin = match previous.origins_by_name.get(&name) {
-            Some(earlier) if earlier.url == url && fields.confirm(&earlier.definition) => earlier.origin.clone(),
-            // Requests that hang at another server must not delay those to this one.
-            Some(earlier) if around_password(&earlier.url) == around_password(&url) => {
-                origin(name.clone(), &url, fields, Some(&earlier.origin))?
+        let origin = match self.predecessor(&name, &url, previous) {
+            Some(earlier)
+                if earlier.origin.name == name && earlier.url == url && fields.confirm(&earlier.definition) =>
+            {
+                earlier.origin.clone()
             }
-            _ => origin(name.clone(), &url, fields, None)?,
+            earlier => origin(name.clone(), &url, fields, earlier.map(|entry| &*entry.origin))?,
         };
         let entry =
             OriginEntry { origin: origin.clone(), url, definition: fields.read_since(mark), place: fields.place() };
         self.origins_by_name.insert(name, entry);
         self.origins.push(origin.clone());
         Ok(origin)
+    }
+
+    /// The previous origin whose running requests count against the limit of a new one: that of its name, or else one whose name
+    /// is gone. Both are at the same server, since requests that hang at another must not delay these.
+    fn predecessor<'a>(&self, name: &str, url: &str, previous: &'a OriginFile) -> Option<&'a OriginEntry> {
+        let renamed = previous.origins_by_name.values().filter(|entry| !self.table_names.contains(&entry.origin.name));
+        for entry in previous.origins_by_name.get(name).into_iter().chain(renamed) {
+            let places = &entry.origin.limits.places;
+            let is_taken = self.origins.iter().any(|origin| Arc::ptr_eq(&origin.limits.places, places));
+            if !is_taken && server_of(&entry.url) == server_of(url) {
+                return Some(entry);
+            }
+        }
+        None
     }
 
     /// The next name of the form `url1` that no origin has.

@@ -23,10 +23,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::Duration;
 use tokio::runtime::Runtime;
 use tokio::sync::Notify;
 use tokio::task::LocalSet;
 use tokio::time::MissedTickBehavior;
+
+/// How long a node that stops waits for the end of its queries.
+const CANCEL_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The last version given to a file. Versions are unique across the nodes of a process.
 static LAST_VERSION: AtomicU64 = AtomicU64::new(0);
@@ -282,6 +286,15 @@ impl Origins {
         // A listener's connection needs the runtime when it is dropped.
         let in_runtime = runtime.enter();
         drop((tasks, in_runtime));
+        // A database goes on with a query whose client is gone, so the pools are now cancelling theirs.
+        let all_ended = async {
+            for origin in &self.file().origins {
+                origin.limits.places.wait_until_free().await;
+            }
+        };
+        if runtime.block_on(async { tokio::time::timeout(CANCEL_WAIT_MAX, all_ended).await }).is_err() {
+            tracing::warn!("an origin has not ended its queries yet");
+        }
         // A name lookup that hangs must not keep the node from stopping.
         runtime.shutdown_background();
     }

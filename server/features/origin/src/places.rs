@@ -28,6 +28,11 @@ impl Places {
         let share = PERMITS / self.count.load(Relaxed);
         self.permits.clone().acquire_many_owned(share).await.expect("the semaphore is never closed")
     }
+
+    /// Waits until no request runs.
+    pub(crate) async fn wait_until_free(&self) {
+        drop(self.permits.acquire_many(PERMITS).await);
+    }
 }
 
 #[cfg(test)]

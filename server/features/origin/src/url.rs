@@ -4,6 +4,8 @@ use larder_capture::Dialect;
 
 const POSTGRES_SCHEMES: [&str; 4] = ["postgres", "postgresql", "postgis", "pgsql"];
 const MYSQL_SCHEMES: [&str; 4] = ["mysql", "mariadb", "mysql2", "trilogy"];
+const SERVER_OPTIONS: [&str; 8] =
+    ["host", "hostaddr", "port", "service", "socket", "unix_socket", "socketPath", "localSocket"];
 
 /// The kind of database that a URL names. The scheme may follow `jdbc:`, or end in a driver, as in `postgresql+psycopg`.
 pub(crate) fn dialect_of(url: &str) -> Option<Dialect> {
@@ -61,6 +63,21 @@ pub(crate) fn around_password(url: &str) -> (&str, &str) {
     let Some(password) = password_in(url) else { return (url, "") };
     let start = password.as_ptr().addr() - url.as_ptr().addr();
     (&url[..start], &url[start + password.len()..])
+}
+
+/// The pieces of a URL that choose the server, whatever the user, the database and the settings are.
+pub(crate) fn server_of(url: &str) -> Vec<&str> {
+    let pieces = match UrlPieces::of(url) {
+        Some(pieces) if !url.starts_with("sqlite:") => pieces,
+        _ => return vec![url],
+    };
+    let mut server = vec![pieces.hosts];
+    for option in pieces.query.split('&') {
+        if option.split_once('=').is_some_and(|(name, _)| SERVER_OPTIONS.contains(&name)) {
+            server.push(option);
+        }
+    }
+    server
 }
 
 #[cfg(test)]

@@ -39,10 +39,18 @@ fn check_abandoned_queries(shop: &Database, query: &str) {
     });
 }
 
-/// Each edit of an origin's settings replaces its pool, while the queries of the old one go on.
+/// Each edit of an origin's settings, name or URL replaces its pool, while the queries of the old one go on.
 fn check_reloads(shop: &Database, query: &str) {
     let rules = [rule("slow", query, "")];
-    let file = |retries: usize| origins(shop, &format!("connections = 2\nretries = {retries}"), &rules);
+    let file = |retries: usize| {
+        let url = if retries == 3 { format!("url = '{}?connect_timeout=9'", shop.url()) } else { String::new() };
+        let path = origins(shop, &format!("connections = 2\nretries = {retries}\n{url}"), &rules);
+        if retries >= 2 {
+            let text = std::fs::read_to_string(&path).unwrap();
+            shop.folder.write("origins.toml", &text.replace("origin.shop", "origin.new").replace("'shop'", "'new'"));
+        }
+        path
+    };
     let mut node = start(&file(0));
     let mut admin = shop.connect();
     let mut readers = Vec::new();
@@ -66,6 +74,18 @@ fn check_reloads(shop: &Database, query: &str) {
     for mut reader in readers {
         reader.expect(r#""1""#);
     }
+}
+
+/// The database's own limit is a minute.
+fn check_shutdown(shop: &Database, query: &str) {
+    let mut node = start(&origins(shop, "", &[rule("slow", query, "")]));
+    let mut admin = shop.connect();
+    let mut reader = node.connect();
+    reader.send("MGET slow:1 slow:2");
+    wait_long(WAIT_MAX, "both queries run", || (running(shop.product, &mut admin) == 2, node.log()));
+    node.terminate();
+    assert!(node.wait_for_exit().success());
+    wait_long(WAIT_MAX / 4, "both queries have ended", || (running(shop.product, &mut admin) == 0, node.log()));
 }
 
 /// Most loads are still queued when the limit falls.
@@ -192,6 +212,7 @@ fn postgres() {
     check_abandoned_queries(&shop, "SELECT 1 FROM pg_sleep(3600)");
     check_reloads(&shop, "SELECT 1 FROM pg_sleep(1)");
     check_lowered_limit(&shop);
+    check_shutdown(&shop, "SELECT 1 FROM pg_sleep(3600)");
     check_query_that_catches_its_cancel(&shop);
     check_silent_failover(&shop, "pg_sleep(0.2) IS NOT NULL");
     shop.execute("CREATE DATABASE west ENCODING 'LATIN1' TEMPLATE template0");
@@ -207,6 +228,7 @@ fn mariadb() {
     shop.execute("CREATE PROCEDURE slow(n INT) SELECT SLEEP(3600)");
     check_abandoned_queries(&shop, "CALL slow({id:int})");
     check_reloads(&shop, "SELECT SLEEP(1) + 1");
+    check_shutdown(&shop, "CALL slow({id:int})");
     check_procedure_that_outlasts_its_cancel(&shop);
     shop.execute(
         "CREATE PROCEDURE meddle() BEGIN SET time_zone = '+09:00', @left = 'left'; SET SESSION TRANSACTION READ WRITE; SELECT 'done'; END",

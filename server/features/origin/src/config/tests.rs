@@ -105,3 +105,28 @@ fn rules_take_the_fields_of_loads() {
         check_error(&rule("p:{id}", URL, &format!("{field} = 'on'")), "about loads by clients");
     }
 }
+
+/// For each origin of the second file, the origin of the first whose limit it shares.
+fn predecessors(before: &str, after: &str) -> String {
+    let path = Path::new("o.toml");
+    let before = parse(path, before).unwrap();
+    let after = parse_after(path, after, &before, &FileLog::default()).unwrap();
+    let mut names = Vec::new();
+    for origin in &after.origins {
+        let earlier = before.origins.iter().find(|it| Arc::ptr_eq(&it.limits.places, &origin.limits.places));
+        names.push(earlier.map_or("none", |it| &it.name));
+    }
+    names.join(" ")
+}
+
+#[test]
+fn a_limit_passes_to_one_origin_at_the_same_server() {
+    let named = |name: &str, port: u16| format!("[origin.{name}]\nurl = 'http://localhost:{port}'\n");
+    let unnamed = |port: u16| rule(&format!("p{port}:{{id}}"), &format!("http://localhost:{port}/{{id}}"), "");
+    assert_eq!(predecessors(&named("b", 1), &named("a", 1)), "b");
+    assert_eq!(predecessors(&named("b", 1), &named("b", 2)), "none");
+    assert_eq!(predecessors(&named("b", 1), &(named("a", 1) + &named("b", 1))), "none b");
+    assert_eq!(predecessors(&named("c", 1), &(named("a", 1) + &named("b", 1))), "c none");
+    assert_eq!(predecessors(&unnamed(1), &(unnamed(2) + &unnamed(1))), "none url1");
+    assert_eq!(predecessors(&unnamed(1), &named("a", 1)), "url1");
+}
