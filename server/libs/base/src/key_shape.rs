@@ -18,9 +18,9 @@ pub enum Hole {
     Integer = b'i',
     Uuid = b'u',
     IntegerOrUuid = b'k',
-    /// A number, with or without a fraction.
+    /// A number, with or without a fraction. PostgreSQL also has `NaN` and `Infinity`.
     Decimal = b'f',
-    /// As in `2026-01-31`.
+    /// As in `2026-01-31`, `0044-03-15 BC` or `infinity`.
     Date = b'd',
     /// A time or a network address: hexadecimal digits and punctuation, including colons.
     Punctuated = b'p',
@@ -50,15 +50,20 @@ impl Hole {
         let is_digits = |text: &[u8]| !text.is_empty() && text.iter().all(u8::is_ascii_digit);
         let unsigned = value.strip_prefix(b"-").unwrap_or(value);
         let groups = || value.split(|byte| *byte == b'-');
+        let is_infinite = unsigned.eq_ignore_ascii_case(b"infinity");
         match self {
+            Hole::Decimal | Hole::Date | Hole::Punctuated if is_infinite => true,
             Hole::Nothing => value.is_empty(),
             Hole::Integer => is_digits(unsigned),
             Hole::Uuid => {
                 groups().map(<[u8]>::len).eq([8, 4, 4, 4, 12]) && groups().flatten().all(u8::is_ascii_hexdigit)
             }
             Hole::IntegerOrUuid => Hole::Integer.accepts(value) || Hole::Uuid.accepts(value),
-            Hole::Decimal => unsigned.splitn(2, |byte| *byte == b'.').all(is_digits),
-            Hole::Date => groups().count() == 3 && groups().all(is_digits),
+            Hole::Decimal => value == b"NaN" || unsigned.splitn(2, |byte| *byte == b'.').all(is_digits),
+            Hole::Date => {
+                let groups = value.strip_suffix(b" BC").unwrap_or(value).split(|byte| *byte == b'-');
+                groups.clone().count() == 3 && groups.clone().all(is_digits)
+            }
             Hole::Punctuated => value.iter().all(|byte| byte.is_ascii_hexdigit() || b"+-.:/ TUZ".contains(byte)),
             Hole::Text => !value.contains(&b':'),
             Hole::Any => true,
@@ -127,11 +132,14 @@ mod tests {
             ("u:*a:name", "u:a:name:name", "u:a:name:x"),
             ("u:*t-*i", "u:a-b-1 u:a--1", "u:a-1-b"),
             ("u:*d-*f*t", "u:2026-01-31-1.5kg", "u:2026-01-31-kg"),
-            ("u:*p", "u:12:30:00", "u:12:30:00:lock"),
+            ("u:*d", "u:infinity u:-infinity", "u:today u:NaN"),
+            ("u:*f", "u:NaN u:Infinity u:-Infinity", "u:none"),
+            ("u:*p", "u:12:30:00 u:infinity", "u:12:30:00:lock"),
         ] {
             let is_covered = |name: &str| covers(shape.as_bytes(), name.as_bytes());
             assert!(covered.split(' ').all(is_covered) && !others.split(' ').any(is_covered), "{shape}");
         }
+        assert!(covers(b"u:*d", b"u:0044-03-15 BC") && covers(b"u:*p", b"u:0044-03-15 12:00:00 BC"));
         assert!(!covers(b"u*t-*t-*t-*t", format!("u{}:", "-".repeat(60_000)).as_bytes()));
     }
 }

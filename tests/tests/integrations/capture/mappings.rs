@@ -86,3 +86,17 @@ fn postgres_in_a_cluster_and_after_a_gap() {
     sync(&mut client);
     check_all_removed(&mut client);
 }
+
+#[test]
+#[cfg_attr(any(missing = "postgres", missing = "initdb"), ignore = "needs postgres and initdb")]
+fn postgres_has_dates_and_numbers_with_letters() {
+    let (shop, file) = users(DatabaseKind::Postgres);
+    shop.execute("INSERT INTO users VALUES (1, 'NaN', 'infinity', 'US'), (2, 0, '0044-03-15 BC', 'IT')");
+    let mut node = start_node(&file);
+    for statement in ["UPDATE users SET code = 'FR'", "TRUNCATE users"] {
+        node.check(r#"MSET owes:NaN v born:infinity v "born:0044-03-15 BC" v born:today v"#, "OK");
+        shop.execute(statement);
+        sync(&mut node);
+        node.check("KEYS *", r#"["born:today"]"#);
+    }
+}
