@@ -36,6 +36,18 @@ fn postgres() {
         "p:1",
         "unreachable",
     );
+    for url in [format!("{url}s"), format!("{url}?options=-cwork_men%3D9MB")] {
+        check_failure(&mut start_with_url(&shop, &url, NAME), "p:1", "login");
+    }
+    let node = start_with_url(&shop, &format!("{url}?options=-cstatement_timeout%3D9"), NAME);
+    assert!(node.log().contains("statement_timeout in the URL has no effect"), "{}", node.log());
+    shop.execute("CREATE DATABASE shop");
+    let file = origins(&shop, &format!("url = '{url}?dbname='"), &[rule("p", "SELECT current_database()", "")]);
+    let launch = Launch::new().env("PGDATABASE", "postgres").env("PGTZ", "Asia/Tokyo");
+    let args = format!("--bind 127.0.0.1 --port {} --origins {file}", launch.port());
+    let mut node = launch.args(&args).node();
+    node.check("GET p:1", "shop");
+    assert!(node.log().contains("PGTZ has no effect"), "{}", node.log());
     for (fields, error) in [
         (format!("url = '{url}?shema=eu'"), "the option shema of the URL is unknown"),
         (format!("url = '{url}?options=-c%20TimeZone%3DAsia/Tokyo'"), "the option timezone of the URL must be UTC"),
@@ -83,4 +95,16 @@ fn mariadb() {
     start_with_url(&shop, &url, "SELECT concat(char_length({id}), @@time_zone)").check("GET p:é", "1+00:00");
     let url = format!("{}?sql_mode=PIPES_AS_CONCAT&timezone=+02:00", shop.url());
     start_with_url(&shop, &url, "SELECT 'at ' || @@time_zone").check("GET p:1", "at +02:00");
+    for (options, expected) in [
+        ("init_command=SET NAMES utf8mb4 COLLATE utf8mb4_bin", "utf8mb4_bin"),
+        ("charset=utf8mb4&init_command=SET sql_mode = %27%27, names %27latin1%27", "latin1_swedish_ci"),
+        ("collation=latin1_bin", "latin1_bin"),
+        ("collation=utf8mb4_bin&variables[long_query_time]=0.5", "utf8mb4_bin"),
+    ] {
+        let url = format!("{}?{options}", shop.url());
+        assert_eq!(start_with_url(&shop, &url, "SELECT @@collation_connection").text("GET p:1"), expected, "{url}");
+    }
+    for ending in ["s", "?variables[unknown]=1", "?timezone=Nowhere", "?charset=none"] {
+        check_failure(&mut start_with_url(&shop, &format!("{}{ending}", shop.url()), NAME), "p:1", "login");
+    }
 }

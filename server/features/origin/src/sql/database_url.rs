@@ -28,6 +28,22 @@ const HARMLESS: &str = "advisorylocks allowmultiqueries allowpublickeyretrieval 
     uselibpqcompat uselocalsessionstate useserverprepstmts useunicode waitforconnections waittimeout writetimeout \
     zerodatetimebehavior";
 
+/// The settings of a session that the node replaces with its own, and what decides them.
+const REPLACED_SETTINGS: &[(&str, &str)] = &[
+    ("statement_timeout", "the origin's timeout"),
+    ("lock_timeout", "the origin's timeout"),
+    ("max_statement_time", "the origin's timeout"),
+    ("max_execution_time", "the origin's timeout"),
+    ("lock_wait_timeout", "the origin's timeout"),
+    ("character_set_client", "the option charset"),
+    ("character_set_connection", "the option charset"),
+    ("character_set_results", "the option charset"),
+    ("collation_connection", "the option collation"),
+];
+
+/// The options that hold statements or flags.
+const WITH_SETTINGS: &[&str] = &["options", "init_command", "sessionVariables"];
+
 /// What other clients write for an `sslmode`.
 const TLS_MODES: &[(&str, &str, &str)] = &[
     ("ssl", r#"{"rejectUnauthorized":true}"#, "verify-full"),
@@ -135,6 +151,21 @@ impl DatabaseUrl {
     /// The value of an option, unless that is empty.
     pub(super) fn text(&self, name: &str) -> Option<String> {
         self.option(&[name]).filter(|value| !value.is_empty())
+    }
+
+    /// A warning for each setting that the URL makes in vain.
+    pub(super) fn replaced_settings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for (name, value) in &self.options {
+            let text = if WITH_SETTINGS.contains(&name.as_str()) { value } else { name };
+            let words = larder_capture::words(&text.replace("-c", " "));
+            for (setting, decider) in REPLACED_SETTINGS {
+                if words.contains(*setting) {
+                    warnings.push(format!("{setting} in the URL has no effect; use {decider}"));
+                }
+            }
+        }
+        warnings
     }
 
     /// Each `NAME` and value of the options `group[NAME]`.

@@ -61,6 +61,7 @@ impl Address {
                 url.ignored.join(", ")
             ));
         }
+        tls.warnings.extend(url.replaced_settings());
         // Each host has added its own.
         tls.warnings.sort();
         tls.warnings.dedup();

@@ -20,6 +20,13 @@ impl Refusal {
     pub(super) fn is_too_many_connections(&self) -> bool {
         matches!(self.number, Some(1040 | 1203 | 1226))
     }
+
+    /// Whether a new session has failed for its database or one of its settings, so that another attempt would fail, too.
+    fn is_of_settings(&self) -> bool {
+        // MySQL has no class for an unknown variable, collation or time zone.
+        let has_class = self.code.len() == 5 && ["22", "3D", "42"].iter().any(|class| self.code.starts_with(class));
+        has_class && !self.is_too_many_connections() || matches!(self.number, Some(1193 | 1273 | 1298))
+    }
 }
 
 /// Why a connection or a query has failed. The texts are for the log.
@@ -80,6 +87,7 @@ pub(super) fn connect_error(error: impl Into<SqlError>) -> LoadError {
     let error: SqlError = error.into();
     let kind = match &error {
         _ if error.is_refused_login() => FailureKind::Login,
+        SqlError::Refused(refusal) if refusal.is_of_settings() => FailureKind::Login,
         SqlError::Tls(_) => FailureKind::Tls,
         _ => FailureKind::Unreachable,
     };

@@ -86,9 +86,9 @@ impl MySqlAddress {
             let server_name = url.text("tls-sni-servername").unwrap_or_else(|| name.to_owned());
             hosts.push(MySqlHost { tls: tls.for_mysql(socket.host())?, socket, server_name });
         }
-        // Rails converts texts from and to its `encoding`. Here the server does that.
-        let charset = url.text("charset").or(url.text("encoding").filter(|name| name.starts_with("utf8")));
-        let charset = charset.unwrap_or_else(|| "utf8mb4".to_owned());
+        let mut settings = statements_of(url)?;
+        let (charset, collation) =
+            settings.iter().rev().find_map(|statement| names_set_by(statement)).unwrap_or_else(|| names_of(url));
         if !charset.to_ascii_lowercase().starts_with("utf8") {
             tls.warnings.push(format!(
                 "with charset={charset} in the URL, keys and values pass as the bytes that the columns have; remove \
@@ -100,9 +100,6 @@ impl MySqlAddress {
             None | Some("UTC" | "utc" | "Z" | "local") => "+00:00".to_owned(),
             Some(zone) => zone.to_owned(),
         };
-        let mut settings = statements_of(url)?;
-        // A collation of another character set belongs to an `encoding` that is not followed.
-        let collation = url.text("collation").filter(|name| name.starts_with("utf8") || url.text("encoding").is_none());
         let collation = collation.map(|name| format!(" COLLATE {}", literal(&name))).unwrap_or_default();
         let zone_and_names = format!("time_zone = {}, NAMES {}{collation}", literal(&time_zone), literal(&charset));
         // Without the subquery, ProxySQL would misread the first assignment.
@@ -130,13 +127,41 @@ impl MySqlAddress {
     }
 }
 
+/// The character set and the collation that the options choose.
+fn names_of(url: &DatabaseUrl) -> (String, Option<String>) {
+    // Rails converts texts from and to its `encoding`. Here the server does that.
+    let encoding = url.text("encoding").filter(|name| name.starts_with("utf8"));
+    // A collation of another character set belongs to an `encoding` that is not followed.
+    let collation = url.text("collation").filter(|name| name.starts_with("utf8") || url.text("encoding").is_none());
+    let of_collation = collation.as_deref().and_then(|name| name.split_once('_')).map(|(start, _)| start.to_owned());
+    let charset = url.text("charset").or(encoding).or(of_collation);
+    (charset.unwrap_or_else(|| "utf8mb4".to_owned()), collation)
+}
+
+/// The character set and the collation of `NAMES charset [COLLATE collation]` in a statement.
+fn names_set_by(statement: &str) -> Option<(String, Option<String>)> {
+    for assignment in statement.to_ascii_lowercase().rsplit([',', ';']) {
+        let words = assignment.split(|it: char| it.is_whitespace() || "'\"`".contains(it));
+        let words: Vec<&str> = words.filter(|word| !word.is_empty() && *word != "set").collect();
+        match words[..] {
+            ["names", charset, "collate", collation] if collation != "default" => {
+                return Some((charset.to_owned(), Some(collation.to_owned())));
+            }
+            ["names", charset, ..] if charset != "default" => return Some((charset.to_owned(), None)),
+            _ => {}
+        }
+    }
+    None
+}
+
 /// The statements with which the URL's own client begins a session.
 fn statements_of(url: &DatabaseUrl) -> Result<Vec<String>, OriginFileProblem> {
     let mode = url.option(&["sql_mode"]);
     let mut statements = Vec::new();
     for (name, value) in url.group("variables").chain(mode.as_deref().map(|mode| ("sql_mode", mode.trim_matches('\''))))
     {
-        let value = if value.parse::<i64>().is_ok() { value.to_owned() } else { literal(value) };
+        let is_number = value.replacen('.', "", 1).parse::<i128>().is_ok();
+        let value = if is_number { value.to_owned() } else { literal(value) };
         statements.push(format!("SET `{}` = {value}", name.replace('`', "``")));
     }
     statements.extend(url.text("sessionVariables").map(|assignments| format!("SET {}", with_commas(&assignments))));

@@ -89,7 +89,13 @@ impl PostgresAddress {
         password: Option<&str>,
         tls: &mut TlsSettings<'_>,
     ) -> Result<PostgresAddress, OriginFileProblem> {
-        let given = |name: &str, variable_name: &str| url.text(name).or_else(|| variable(variable_name));
+        let given = |name: &str, variable_name: &str| {
+            // As for `psql`, an empty option asks for the default.
+            url.option(&[name]).or_else(|| variable(variable_name)).filter(|value| !value.is_empty())
+        };
+        if variable("PGTZ").is_some_and(|zone| !is_utc(&zone)) {
+            tls.warnings.push("PGTZ has no effect, since loads use UTC; write AT TIME ZONE in the query".to_owned());
+        }
         let user = given("user", "PGUSER").or_else(|| whoami::username().ok()).unwrap_or_else(|| "unknown".to_owned());
         let database = given("dbname", "PGDATABASE");
         let password = password.map(str::to_owned).or_else(|| given("password", "PGPASSWORD"));
@@ -164,6 +170,10 @@ fn wanted_kinds(text: Option<&str>) -> Result<&'static [ServerKind], OriginFileP
     })
 }
 
+fn is_utc(zone: &str) -> bool {
+    ["UTC", "Etc/UTC", "GMT"].iter().any(|it| zone.eq_ignore_ascii_case(it))
+}
+
 fn settings(url: &DatabaseUrl) -> Result<Vec<(String, String)>, OriginFileProblem> {
     let is_zone = |name: &str| name.eq_ignore_ascii_case("timezone");
     let mut settings: Vec<(String, String)> =
@@ -180,7 +190,6 @@ fn settings(url: &DatabaseUrl) -> Result<Vec<(String, String)>, OriginFileProble
         let assignments = flags.split(' ').map(|flag| flag.trim_start_matches("-c").trim_start_matches("--"));
         all.extend(assignments.filter_map(|it| it.split_once('=')));
     }
-    let is_utc = |zone: &str| ["UTC", "Etc/UTC", "GMT"].iter().any(|it| zone.eq_ignore_ascii_case(it));
     if all.iter().any(|(name, zone)| is_zone(name) && !is_utc(zone)) {
         return Err(invalid(
             "timezone",
