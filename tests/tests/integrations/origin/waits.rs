@@ -179,3 +179,11 @@ fn memcached_clients_read_through() {
     let expected = "VALUE p:1 0 2\r\n/1\r\nVALUE p:2 0 2\r\n/2\r\nEND\r\n";
     assert_eq!(std::io::read_to_string(stream.take(expected.len() as u64)).unwrap(), expected);
 }
+
+#[test]
+fn an_mget_with_a_leased_key_loads_its_other_keys() {
+    let (_web, mut node) = WebServer::with_node(&[]);
+    node.check("CACHE.RULE SET own: lease on lease-mget on lease-time 10m lease-wait-max 200ms", "OK");
+    node.check("GET own:1", "nil");
+    node.connect().check("MGET own:1 p:1", r#"[nil, "/1"]"#);
+}

@@ -158,6 +158,10 @@ fn wait_for_many(cx: &mut Ctx<'_>, keys: &[Key<'_>]) -> Option<Outcome> {
     if cx.session.is_forwarder() && cx.engine.cluster.view().topology.version() < ProtocolVersion::LEASE_CONTRACT {
         return None;
     }
+    // A read that resumes after a lease cannot go on to wait for an origin.
+    if keys.iter().any(|key| cx.engine.features.loads(cx.session.db, key.bytes)) {
+        return None;
+    }
     let mut awaited = Vec::new();
     let mut cycle = WaitCycle::None;
     let mut wait = LeaseWait { retry_ms: u64::MAX, timeout_ms: 0 };
