@@ -203,3 +203,24 @@ fn a_lagging_replica_brings_no_old_value_back() {
     sync(&mut node);
     node.check("GET p:1", "jam");
 }
+
+/// A catalog that is read during the swap lacks the table, and the next one is like the first.
+#[test]
+#[cfg_attr(any(missing = "mariadbd", missing = "mariadb-install-db"), ignore = "needs mariadbd and mariadb-install-db")]
+fn a_swap_of_tables_is_seen_while_the_catalog_is_being_read() {
+    let shop = shop(KIND);
+    let node = &mut start_node(&names(&shop, ""));
+    let mut session = shop.connect();
+    for round in 0..40 {
+        session.execute("DROP TABLE IF EXISTS old");
+        sync(node);
+        node.call("GET p:1");
+        session.execute("CREATE TABLE new LIKE products");
+        session.execute(&format!("INSERT INTO new (id, name) VALUES (1, 'v{round}')"));
+        // It sweeps over the moments of that read.
+        session.execute(&format!("DO SLEEP({round} / 4000)"));
+        session.execute("RENAME TABLE products TO old, new TO products");
+        sync(node);
+        node.check("GET p:1", &format!("v{round}"));
+    }
+}

@@ -13,7 +13,7 @@ use crate::feed::DependentReport;
 use crate::host::Change;
 use crate::sql::log::{Commit, LogPosition};
 use larder_capture::{Effects, Plan, WideCause};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use tokio::time::Instant;
 
@@ -38,6 +38,8 @@ pub(super) struct Release {
     pub(super) effects: Effects,
     pub(super) changes: Vec<(usize, Change)>,
     pub(super) coverage: Option<Coverage>,
+    /// The ids of targets that had another version for a while. The changes of that time were judged by that version.
+    pub(super) redefined: BTreeSet<String>,
     /// The targets of which all keys are affected, with the causes.
     pub(super) wide: Vec<(Arc<Target>, WideCause)>,
     /// It follows all commits up to here.
@@ -68,6 +70,14 @@ impl Release {
     pub(super) fn merge(&mut self, later: Release) {
         self.effects.merge(later.effects);
         self.changes.extend(later.changes);
+        self.redefined.extend(later.redefined);
+        if let (Some(skipped), Some(next)) = (&self.coverage, &later.coverage) {
+            for (id, report) in &next.dependents {
+                if skipped.dependents.get(id).is_none_or(|it| it.version != report.version) {
+                    self.redefined.insert(id.clone());
+                }
+            }
+        }
         self.coverage = later.coverage.or(self.coverage.take());
         self.wide.extend(later.wide);
         self.position = self.position.max(later.position);
@@ -212,6 +222,20 @@ mod tests {
         assert_eq!(take(&mut pending, 1).1, 1);
         sync(&mut pending, 25, 2);
         assert_eq!(take(&mut pending, 0).1, 2);
+    }
+
+    #[test]
+    fn a_version_that_no_node_gets_to_see_is_remembered() {
+        let release = |versions: [u64; 2]| {
+            let reports = versions.map(|version| DependentReport { version, ..DependentReport::default() });
+            let dependents = ["swapped", "other"].map(String::from).into_iter().zip(reports).collect();
+            Release { coverage: Some(Coverage { definition: 0, dependents }), ..Release::default() }
+        };
+        let mut skipped = release([2, 1]);
+        skipped.merge(release([1, 1]));
+        let mut all = Release::default();
+        all.merge(skipped);
+        assert_eq!(Vec::from_iter(all.redefined), ["swapped"]);
     }
 
     #[test]

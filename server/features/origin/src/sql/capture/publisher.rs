@@ -34,6 +34,7 @@ const FAILURES_AT_PLACE_MAX: u32 = 3;
 
 const CONNECTING: &str =
     "the reader is opening the log of the database, which waits for the transactions that are writing";
+const REDEFINED: &str = "a table, view, function or publication that they depend on has changed";
 const CATCHING_UP: &str = "the reader has resumed the log of the database, and is catching up";
 const LAGGING: &str = "the reader is more than capture-lag-max behind the database; look for a huge transaction, \
     a commit that waits for a standby, a lagging replica in url, or a slow network";
@@ -222,7 +223,7 @@ impl<'a> Publisher<'a> {
             let [before, now] = [before, now].map(|report| report.and_then(|it| it.problem.clone()));
             // No node acts on the versions of a reader that is still connecting.
             if is_redefined && matches!(self.reading, Reading::Following { .. }) {
-                self.note_wide(target, "a table, view, function or publication that they depend on has changed");
+                self.note_wide(target, REDEFINED);
             }
             if let Some(problem) = now.filter(|problem| before.as_ref() != Some(problem)) {
                 self.count_error(DEPENDENT_ERRORS);
@@ -251,12 +252,19 @@ impl<'a> Publisher<'a> {
 
     /// Publishes a release whose effects are resolved, if it tells the nodes anything.
     pub(super) fn release(&mut self, release: Release) {
-        let Release { changes, coverage, wide, position, synced, probed, .. } = release;
+        let Release { mut changes, coverage, redefined, wide, position, synced, probed, .. } = release;
         if let Reading::Following { until, is_catching_up, .. } = &mut self.reading {
             until.position = until.position.max(position.0);
             *is_catching_up &= probed.is_none();
         }
         wide.iter().for_each(|(target, cause)| self.note_wide(target, cause));
+        // The nodes compare versions, which shows nothing if the last one is the old one again.
+        for id in &redefined {
+            if let Some(target) = self.capture.definition().targets.iter().find(|target| target.id == *id) {
+                target.add_all(&mut changes);
+                self.note_wide(target, REDEFINED);
+            }
+        }
         self.answered = self.answered.max(synced);
         if let Some(began) = probed {
             self.lag.confirm(began);
