@@ -16,6 +16,9 @@ const SELECTIONS_MAX: usize = 32_768;
 const BYTES_MAX: usize = 4 << 20;
 /// Beyond this, the dependent with the most digests has all its keys selected instead.
 const DIGESTS_MAX: usize = 1 << 20;
+/// The most keys with a colon that are kept beside all keys of their mapping. The first makes the log name the remedy.
+const COLON_KEYS_MAX: usize = 1024;
+const COLON_KEY_BYTES_MAX: usize = 2048;
 /// With more tags, the rows of one page are too many to be worth an exemption.
 const ROW_TAGS_MAX: usize = 64;
 /// About what a selection, and each of its texts, takes besides their bytes.
@@ -60,6 +63,8 @@ pub struct Effects {
     digest_count: usize,
     /// The dependents whose keys have no tags to compare digests with.
     mappings: BTreeSet<usize>,
+    /// Keys of mappings that "all keys" may leave out, since a placeholder without a type stands for text without colons.
+    with_colons: BTreeSet<(usize, Affected)>,
     /// The sums over `partial`.
     count: usize,
     bytes: usize,
@@ -126,6 +131,11 @@ fn bytes_of(selection: &Affected) -> usize {
     }
 }
 
+fn has_colon(selection: &Affected) -> bool {
+    bytes_of(selection) <= COLON_KEY_BYTES_MAX
+        && matches!(selection, Affected::Key { parts, .. } if parts.iter().any(|part| part.contains(':')))
+}
+
 /// `None` for all keys.
 fn digest_of(selection: &Affected) -> Option<u32> {
     match selection {
@@ -148,7 +158,8 @@ impl Effects {
         let mut affected = Vec::new();
         let mut invalidations = 0;
         for watch in &table.watches {
-            if self.whole.contains_key(&watch.dependent) {
+            let may_add_colons = plan.is_mapping(watch.dependent) && self.with_colons.len() < COLON_KEYS_MAX;
+            if self.whole.contains_key(&watch.dependent) && !may_add_colons {
                 continue;
             }
             if plan.is_mapping(watch.dependent) {
@@ -159,6 +170,9 @@ impl Effects {
                 None => affected.push(Affected::All),
             }
             for selection in affected.drain(..) {
+                if may_add_colons && has_colon(&selection) {
+                    self.with_colons.insert((watch.dependent, selection.clone()));
+                }
                 invalidations += u64::from(match selection {
                     Affected::All => self.add_all(watch.dependent, WideCause::Row(TableName::clone(&change.table))),
                     selection => self.add(watch.dependent, selection),
@@ -197,6 +211,8 @@ impl Effects {
             self.add_all(dependent, cause);
         }
         self.mappings.append(&mut other.mappings);
+        let room = COLON_KEYS_MAX.saturating_sub(self.with_colons.len());
+        self.with_colons.extend(std::mem::take(&mut other.with_colons).into_iter().take(room));
         for (dependent, digests) in std::mem::take(&mut other.digests) {
             self.add_digests(dependent, digests);
         }
@@ -232,7 +248,8 @@ impl Effects {
 
     /// Each selection once, with the place of its dependent.
     pub fn into_affected(self) -> Vec<(usize, Affected)> {
-        let mut all: Vec<_> = self.whole.into_keys().map(|dependent| (dependent, Affected::All)).collect();
+        let mut all: Vec<_> = self.whole.keys().map(|dependent| (*dependent, Affected::All)).collect();
+        all.extend(self.with_colons.into_iter().filter(|(dependent, _)| self.whole.contains_key(dependent)));
         for (dependent, selections) in self.partial {
             all.extend(selections.into_affected().map(|selection| (dependent, selection)));
         }

@@ -100,3 +100,17 @@ fn postgres_has_dates_and_numbers_with_letters() {
         node.check("KEYS *", r#"["born:today"]"#);
     }
 }
+
+/// The log lacks the old value, so all keys are removed, too.
+#[test]
+#[cfg_attr(any(missing = "postgres", missing = "initdb"), ignore = "needs postgres and initdb")]
+fn postgres_names_a_key_whose_column_has_a_colon() {
+    let (shop, file) = users(DatabaseKind::Postgres);
+    shop.execute("INSERT INTO users VALUES (1, 0, NULL, 'a:b'), (2, 0, NULL, 'c:d')");
+    let mut node = start_node(&file);
+    node.check("MSET code:a:b:page v code:c:d:page v code:US:draft:page v", "OK");
+    shop.execute("UPDATE users SET owes = 1");
+    sync(&mut node);
+    node.check("KEYS *", r#"["code:US:draft:page"]"#);
+    assert!(node.log().contains("write {column:any}"), "{}", node.log());
+}
