@@ -47,6 +47,8 @@ pub struct LoadRequest {
     pub read_tags: Arc<OnceLock<Vec<String>>>,
     pub(crate) deadline: Instant,
     time_limit: Duration,
+    /// The part of that time which is left after the rule's `lease-wait`.
+    pub(crate) unawaited: Duration,
     /// When it was started together with others.
     pub(crate) batch: Instant,
     pub(crate) rule_prefix: Arc<[u8]>,
@@ -78,6 +80,7 @@ impl LoadRequest {
             read_tags: Arc::default(),
             deadline: now + time_limit,
             time_limit,
+            unawaited: time_limit.saturating_sub(policy.lease_wait.unwrap_or(time_limit)),
             batch: now,
             rule_prefix: Arc::from(&*rule.prefix),
             concurrency: policy.origin_concurrency,

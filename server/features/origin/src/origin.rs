@@ -363,7 +363,8 @@ impl Origin {
         let mut admission = self.admission.lock();
         let now = Instant::now();
         let is_repeat = admission.health.is_repeat(attempt, now);
-        let lane = Lane { source: attempt.source, rule: load.rule_prefix.clone(), is_repeat };
+        let lane =
+            Lane { source: attempt.source, rule: load.rule_prefix.clone(), is_repeat, unawaited: load.unawaited };
         let ticket = admission.scheduler.enter(&lane, load.concurrency, load.deadline, waker, now);
         admission.dispatch();
         Turn { origin: self, lane, ticket, granted: now }

@@ -4,7 +4,8 @@
 //! have none. Keys that have failed lately get half of what their source may use.
 //!
 //! In overload, the oldest request of a lane has too little time left, and sending it would only waste the origin's work. So a
-//! connection goes to the oldest one that can still finish, as the lane's [`Pace`] tells. Those that cannot are refused early.
+//! connection goes to the oldest one that can still reach its readers, as the lane's [`Pace`] tells. Those that cannot finish are
+//! refused early.
 
 mod pace;
 
@@ -25,6 +26,8 @@ pub(crate) struct Lane {
     pub(crate) rule: Arc<[u8]>,
     /// Whether the keys have failed lately.
     pub(crate) is_repeat: bool,
+    /// How long before a request's deadline its readers stop waiting.
+    pub(crate) unawaited: Duration,
 }
 
 /// Identifies a request. Tickets are in the order of their deadlines.
@@ -145,7 +148,7 @@ impl<W> Scheduler<W> {
         let lane = candidates.min_by_key(|(active, oldest, _)| (*active, *oldest))?.2.clone();
         let state = self.lanes.get_mut(&lane)?;
         let newest = *state.waiting.last_key_value()?.0;
-        let ticket = match state.waiting.range(Ticket::first_until(now + state.pace.slow())..).next() {
+        let ticket = match state.waiting.range(Ticket::first_until(now + state.pace.slow() + lane.unawaited)..).next() {
             Some((in_time, _)) if !is_failing(lane.source) => *in_time,
             _ => newest,
         };
@@ -195,7 +198,7 @@ mod tests {
     const TIMEOUT: Duration = Duration::from_secs(3);
 
     fn lane(source: u64, rule: &str) -> Lane {
-        Lane { source: SourceId(source), rule: rule.as_bytes().into(), is_repeat: false }
+        Lane { source: SourceId(source), rule: rule.as_bytes().into(), is_repeat: false, unawaited: Duration::ZERO }
     }
 
     /// Adds 20 requests, and returns how many requests get a connection.
@@ -258,6 +261,17 @@ mod tests {
         assert_eq!(scheduler.active, 0);
         assert!(scheduler.lanes.is_empty() && scheduler.active_by_source.is_empty());
         assert!(scheduler.active_by_rule.is_empty());
+    }
+
+    #[test]
+    fn a_request_whose_readers_have_left_comes_last() {
+        let mut scheduler = Scheduler::new(8);
+        let lane = Lane { unawaited: TIMEOUT - Duration::from_millis(500), ..lane(0, "a") };
+        let at = |ms| *START + Duration::from_millis(ms);
+        for since_ms in [0, 600, 700] {
+            scheduler.enter(&lane, None, at(since_ms) + TIMEOUT, since_ms, at(since_ms));
+        }
+        assert_eq!(Vec::from_iter(std::iter::from_fn(|| scheduler.grant(1, |_| false, at(800)))), [600, 700, 0]);
     }
 
     /// A minute of evenly spread requests to eight connections. Returns the answers as a share of the capacity, and the share
