@@ -44,7 +44,7 @@ fn check_reloads(shop: &Database, query: &str) {
     let rules = [rule("slow", query, "")];
     let file = |retries: usize| {
         let url = if retries == 3 { format!("url = '{}?connect_timeout=9'", shop.url()) } else { String::new() };
-        let path = origins(shop, &format!("connections = 2\nretries = {retries}\n{url}"), &rules);
+        let path = origins(shop, &format!("connections = 2\ntimeout = '1m'\nretries = {retries}\n{url}"), &rules);
         if retries >= 2 {
             let text = std::fs::read_to_string(&path).unwrap();
             shop.folder.write("origins.toml", &text.replace("origin.shop", "origin.new").replace("'shop'", "'new'"));
@@ -241,6 +241,8 @@ fn mariadb() {
     node.check("GET m:1", "done");
     let settings = node.text("GET s:1");
     assert!(["+00:00 1", "+00:00 ON"].contains(&settings.as_str()), "{settings}");
+    let count = rule("c", "SELECT concat('n', @count := coalesce(@count, 0) + 1)", "");
+    start(&origins(&shop, "connections = 1", &[count])).check_all(&["GET c:1", "GET c:2"], "n1");
     check_silent_failover(&shop, "SLEEP(0.2) = 0");
     shop.execute("SET GLOBAL max_allowed_packet = 134217728");
     shop.execute(&format!(

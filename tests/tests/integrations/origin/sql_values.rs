@@ -44,6 +44,16 @@ fn postgres() {
          INSERT INTO users VALUES ('ann', 1, 'Ann@example.com', 'calm', 5, '2000-01-02', '{UUID}')"
     ));
     check_postgres_parameters(&shop);
+    check_queries(
+        &shop,
+        "",
+        &[
+            ("SELECT jsonb_build_array('a', 'b') ->> {id:int}", "b"),
+            ("SELECT substring('abc' FROM {id:int} + 1) || substring('de' FROM {id})", "bcde"),
+            ("SELECT date '2000-01-02' - {id:int}", "2000-01-01"),
+            ("SELECT jsonb_build_array('a', 'b') ->> {id:int} WHERE '1'::text = {id}", "b"),
+        ],
+    );
     check_postgres_columns(&shop);
     check_bulk_columns(&shop);
     check_changed_table(&shop, "ALTER TABLE items ALTER cost TYPE text");

@@ -28,13 +28,14 @@ const HARMLESS: &str = "advisorylocks allowmultiqueries allowpublickeyretrieval 
     uselibpqcompat uselocalsessionstate useserverprepstmts useunicode waitforconnections waittimeout writetimeout \
     zerodatetimebehavior";
 
-/// The settings of a session that the node replaces with its own, and what decides them.
+/// The settings of a session that the node replaces with its own, and what to use instead.
 const REPLACED_SETTINGS: &[(&str, &str)] = &[
     ("statement_timeout", "the origin's timeout"),
     ("lock_timeout", "the origin's timeout"),
     ("max_statement_time", "the origin's timeout"),
     ("max_execution_time", "the origin's timeout"),
     ("lock_wait_timeout", "the origin's timeout"),
+    ("extra_float_digits", "round() in the query"),
     ("character_set_client", "the option charset"),
     ("character_set_connection", "the option charset"),
     ("character_set_results", "the option charset"),
@@ -159,9 +160,9 @@ impl DatabaseUrl {
         for (name, value) in &self.options {
             let text = if WITH_SETTINGS.contains(&name.as_str()) { value } else { name };
             let words = larder_capture::words(&text.replace("-c", " "));
-            for (setting, decider) in REPLACED_SETTINGS {
+            for (setting, instead) in REPLACED_SETTINGS {
                 if words.contains(*setting) {
-                    warnings.push(format!("{setting} in the URL has no effect; use {decider}"));
+                    warnings.push(format!("{setting} in the URL has no effect; use {instead}"));
                 }
             }
         }

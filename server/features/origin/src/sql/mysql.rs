@@ -44,8 +44,8 @@ pub(super) struct MySqlSession {
     connection: MySqlConnection,
     server_name: Option<Vec<u8>>,
     timeout: Duration,
-    /// Whether the last statement was a `CALL`, which may have left a transaction open if it has not run to its end.
-    has_called: bool,
+    /// Whether the last statement may have changed the session: a `CALL`, or one that assigns a variable.
+    needs_reset: bool,
     decoder: Decoder,
     /// When [`Decoder::is_json`] was last emptied.
     forgotten: Instant,
@@ -74,7 +74,7 @@ impl MySqlSession {
             server_name: server_name(&mut connection).await?,
             connection,
             timeout,
-            has_called: false,
+            needs_reset: false,
             decoder,
             forgotten: Instant::now(),
         })
@@ -113,7 +113,7 @@ impl MySqlSession {
 
     /// Whether it can serve another load after a failure.
     pub(super) fn is_idle(&self) -> bool {
-        self.connection.is_idle() && !self.has_called
+        self.connection.is_idle() && !self.needs_reset
     }
 
     pub(super) async fn query(
@@ -121,15 +121,15 @@ impl MySqlSession {
         statement: &Statement<'_>,
         sink: RowSink<'_>,
     ) -> Result<QueryOutcome, LoadError> {
-        self.has_called = statement.is_utility();
+        self.needs_reset = statement.is_utility() || statement.text.contains(":=");
         let outcome = self.run(statement, sink).await?;
-        if self.has_called {
+        if self.needs_reset {
             self.restore_session().await.map_err(query_error)?;
         }
         Ok(outcome)
     }
 
-    /// Undoes what a procedure may have done to the transaction, the settings and the variables.
+    /// Undoes what a statement may have done to the transaction, the settings and the variables.
     async fn restore_session(&mut self) -> Result<(), SqlError> {
         self.connection.reset(&self.address).await?;
         set_up_mysql(&mut self.connection, self.timeout).await.map(drop)
@@ -150,7 +150,7 @@ impl MySqlSession {
                     Ok(Some(row)) => row,
                     Ok(None) => break,
                     Err(error) if columns.is_empty() && is_unfit_value(&error, statement) => {
-                        if self.has_called {
+                        if self.needs_reset {
                             self.connection.rows("ROLLBACK AND NO CHAIN NO RELEASE").await.map_err(query_error)?;
                         }
                         return Ok(QueryOutcome::UnfitValue);

@@ -153,13 +153,14 @@ impl Link {
                 Ending::WrongTypes(error) | Ending::FailedAt(_, error) | Ending::Untranslatable(error) => Err(error),
             };
         }
-        let key = prepare(statement, &signature(statement, 0));
+        let key = prepare(statement, &best_signature(statement));
         let accepted = self.accepted.get(&key).cloned();
         if accepted.is_none() {
             self.refuse_several_statements(&key).await?;
         }
         let mut first_error = None;
-        for signature in accepted.into_iter().chain(signatures(statement)) {
+        let others = std::iter::once_with(|| signatures(statement)).flatten();
+        for signature in accepted.into_iter().chain(others) {
             match self.execute(statement, &signature, sink).await? {
                 Ok(has_run) => {
                     self.accepted.insert(key, signature);
@@ -274,31 +275,47 @@ impl Link {
     }
 }
 
-/// The signatures to try, the best first. The server cannot infer the type of a text in `concat({name})` or
-/// `{name} IS NULL`, and does not narrow a 64-bit integer for a function.
-fn signatures(statement: &Statement<'_>) -> Vec<Signature> {
-    let parameters = &statement.parameters;
-    let mut choices: Vec<u64> = (0..1 << parameters.len().min(VARIED_PARAMETERS_MAX)).collect();
-    choices.sort_by_key(|choice| choice.count_ones());
-    let mut signatures: Vec<Signature> = choices.into_iter().map(|choice| signature(statement, choice)).collect();
-    if parameters.len() > VARIED_PARAMETERS_MAX {
-        signatures.push(parameters.iter().map(declared_type).collect());
-    }
-    signatures
-}
-
-/// Declares the type of integers and of [ambiguous operands](is_ambiguous_operand), and leaves the others to the server.
-/// Each bit of `exceptions` reverses that for one parameter.
-fn signature(statement: &Statement<'_>, exceptions: u64) -> Signature {
-    let mut types = Signature::new();
+/// The types to try for each parameter, the best first.
+///
+/// The server does not narrow a 64-bit integer for a function or an operator. Left to itself, it would rather take it for a text, as
+/// in `list -> {n}`. And it cannot infer the type of a text in `concat({name})` or `{name} IS NULL`.
+fn candidate_types(statement: &Statement<'_>) -> Vec<Vec<&'static str>> {
+    let mut candidates = Vec::new();
     let mut number = 1;
-    for (at, parameter) in statement.parameters.iter().enumerate() {
-        let is_declared = parameter.kind == PartType::Int || is_ambiguous_operand(&statement.text, number);
-        let is_exception = at < VARIED_PARAMETERS_MAX && exceptions & (1 << at) != 0;
-        types.push(if is_declared == is_exception { "unknown" } else { declared_type(parameter) });
+    for parameter in &statement.parameters {
+        let declared = declared_type(parameter);
+        candidates.push(match parameter.kind {
+            PartType::Int => vec![declared, if parameter.is_array { "int4[]" } else { "int4" }, "unknown"],
+            _ if is_ambiguous_operand(&statement.text, number) => vec![declared, "unknown"],
+            _ => vec!["unknown", declared],
+        });
         number += placeholder_count(parameter);
     }
-    types
+    candidates
+}
+
+fn best_signature(statement: &Statement<'_>) -> Signature {
+    candidate_types(statement).iter().map(|types| types[0]).collect()
+}
+
+/// The signatures to try, by the sum of their types' ranks.
+fn signatures(statement: &Statement<'_>) -> Vec<Signature> {
+    let mut ranked: Vec<(usize, Signature)> = vec![(0, Signature::new())];
+    for (at, types) in candidate_types(statement).iter().enumerate() {
+        let types = if at < VARIED_PARAMETERS_MAX { &types[..] } else { &types[..1] };
+        let starts = std::mem::take(&mut ranked);
+        for (rank, name) in types.iter().enumerate() {
+            for (sum, start) in &starts {
+                ranked.push((sum + rank, [&start[..], &[*name]].concat()));
+            }
+        }
+    }
+    ranked.sort_by_key(|(sum, _)| *sum);
+    let mut signatures: Vec<Signature> = ranked.into_iter().map(|(_, signature)| signature).collect();
+    if statement.parameters.len() > VARIED_PARAMETERS_MAX {
+        signatures.push(statement.parameters.iter().map(declared_type).collect());
+    }
+    signatures
 }
 
 /// Whether the placeholder with this number stands beside `||` or behind `-`. These operators take a text, but the server
