@@ -19,7 +19,8 @@
 //! the purge, and stays.
 //!
 //! A client that reads twice, or merges its loads, gets more nils than it runs loads. Once a rule knows that, the surplus is dropped
-//! before each write, and the writes are paired with the remaining loads in their order.
+//! before each write, and the writes are paired with the remaining loads in their order. Their number is an estimate. So where
+//! each caller has its own connection, one that has read before a purge, and not since, loses its value in any case.
 
 use super::LOAD_MS_MAX;
 
@@ -97,6 +98,8 @@ pub struct OpenLoad {
     trust: Trust,
     /// Since when the key has had this many open loads. A load that never writes shows in that, whichever are taken for ended.
     standing_ms: u64,
+    /// Whether its connection has not written since [`OpenMiss::limit_loads`] took the load from it.
+    is_unpaired: bool,
 }
 
 impl OpenLoad {
@@ -110,6 +113,7 @@ impl OpenLoad {
             count: 1,
             trust: Trust::Trusted,
             standing_ms: since_ms,
+            is_unpaired: false,
         }
     }
 
@@ -338,11 +342,17 @@ impl OpenMiss {
     }
 
     /// Keeps only the oldest nils of a source that runs at most `loads_max` loads at a time. The first becomes the load of the
-    /// connection that is about to write. Returns whether there was a nil.
+    /// connection that is about to write. Returns whether it has.
     pub fn limit_loads(&mut self, source: NilSource, loads_max: u32, client: u64, now_ms: u64) -> bool {
         self.forget_ended(now_ms);
-        self.ended.retain(|ended| !source.has(ended));
         let Some(at) = self.loads.iter().position(|load| source.has(load)) else { return false };
+        if !self.has_callers_on_own_connections(source, client) {
+            self.ended.retain(|ended| !source.has(ended));
+        } else if self.loads[at].is_trusted() && self.has_unpaired_outdated(client) {
+            return false;
+        } else {
+            self.remember_unpaired(source, client);
+        }
         let first = OpenLoad { client, kind: NilKind::Load, count: 1, ..self.loads[at] };
         self.loads[at].count -= 1;
         let mut left = loads_max.saturating_sub(1);
@@ -358,6 +368,36 @@ impl OpenMiss {
             doubt.owed_writes = doubt.owed_writes.min(owed_max);
         }
         true
+    }
+
+    /// Whether most connections of a source have got exactly two nils. A pool spreads the reads of its callers unevenly.
+    /// The writer may lack a nil that an earlier write has taken.
+    fn has_callers_on_own_connections(&self, source: NilSource, writer: u64) -> bool {
+        let mut with_two = usize::from(self.ended.iter().any(|ended| ended.is_unpaired && ended.client == writer));
+        let mut others = 0;
+        for load in self.loads.iter().filter(|load| source.has(load) && load.client != 0) {
+            if load.count == 2 {
+                with_two += 1;
+            } else if load.client != writer {
+                others += 1;
+            }
+        }
+        with_two >= others
+    }
+
+    /// Remembers the connections of a source that may write after this one.
+    fn remember_unpaired(&mut self, source: NilSource, writer: u64) {
+        self.ended.retain(|ended| !source.has(ended) || ended.is_unpaired && ended.client != writer);
+        for load in self.loads.clone() {
+            if source.has(&load) && load.client != writer {
+                self.ended.retain(|ended| ended.client != load.client);
+                self.remember_ended(OpenLoad { kind: NilKind::Load, count: 1, is_unpaired: true, ..load });
+            }
+        }
+    }
+
+    fn has_unpaired_outdated(&self, client: u64) -> bool {
+        self.ended.iter().any(|ended| ended.client == client && ended.is_unpaired && !ended.is_trusted())
     }
 
     /// How long the first of the latest loads took, if its connection has brought the write.
@@ -466,7 +506,7 @@ impl OpenMiss {
     /// Like [`OpenMiss::has_ended_outdated`], for a write, which counts once. A connection that `is_lent` to other callers more
     /// likely brings the value of an open load, if there is one.
     pub fn take_ended_outdated(&mut self, client: u64, is_lent: bool, now_ms: u64) -> bool {
-        let may_be_of_open_load = is_lent && self.has_loads(now_ms);
+        let may_be_of_open_load = is_lent && self.has_loads(now_ms) && !self.has_unpaired_outdated(client);
         let is_outdated = self.has_ended_outdated(client, now_ms) && !may_be_of_open_load;
         if is_outdated {
             let ended = self.ended.iter().find(|ended| ended.client == client).copied();
@@ -523,6 +563,10 @@ impl OpenMiss {
         } else {
             self.close(at);
         }
+        self.remember_ended(load);
+    }
+
+    fn remember_ended(&mut self, load: OpenLoad) {
         if self.has_rule() && load.client != 0 {
             if self.ended.len() == ENDED_LOADS_MAX {
                 self.ended.remove(0);

@@ -17,6 +17,8 @@ enum Connections {
     Stack,
     /// A pool that lends its connections in turn, as in Redisson.
     Ring,
+    /// One that serves a single caller at a time, as in PHP and in the workers of Gunicorn.
+    Own,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,7 +105,7 @@ impl Process {
     fn new(node: &TestClient, connections: Connections, loader: Loader) -> Process {
         let (sockets, free, unsent, loading) = Default::default();
         let mut process = Process { connections, loader, sockets, free, unsent, loading, followers: None };
-        process.add_sockets(node, if connections == Connections::Shared { 1 } else { 12 });
+        process.add_sockets(node, if matches!(connections, Connections::Stack | Connections::Ring) { 12 } else { 1 });
         process
     }
 
@@ -113,6 +115,10 @@ impl Process {
             let connection = SharedConnection::beside(node.connect());
             self.sockets.push(Socket { connection, calls: VecDeque::new(), received: String::new() });
         }
+    }
+
+    fn is_busy(&self) -> bool {
+        !self.unsent.is_empty() || !self.loading.is_empty() || self.sockets.iter().any(|it| !it.calls.is_empty())
     }
 
     fn tick(&mut self, world: &mut World) {
@@ -126,7 +132,7 @@ impl Process {
         while let Some(&call) = self.unsent.front() {
             let at = match self.connections {
                 Connections::Shared => Some(0),
-                Connections::Stack => self.free.pop_back(),
+                Connections::Stack | Connections::Own => self.free.pop_back(),
                 Connections::Ring => self.free.pop_front(),
             };
             let Some(at) = at else { break };
@@ -248,6 +254,9 @@ impl Simulation {
     fn call(&mut self) {
         let World { now_ms, version, .. } = self.world;
         let at = self.random.below(self.processes.len());
+        if self.processes[at].connections == Connections::Own && self.processes[at].is_busy() {
+            return;
+        }
         self.processes[at].unsent.push_back(Call {
             since_ms: now_ms,
             step: Step::Read,
@@ -476,6 +485,34 @@ fn a_key_recovers_from_a_burst_of_edits_and_from_a_load_that_never_writes() {
                     "seed {seed}, {connections:?}, {fails} {edits}: {during:?}, then {after:?}"
                 );
             }
+        }
+    }
+}
+
+/// Few processes load most keys, and now and then many do.
+#[test]
+fn no_old_value_stays_after_processes_have_read_twice_on_their_own_connections() {
+    for seed in larder_testing::seeds(8) {
+        let [_, mut leased] = Simulation::pair(5, Connections::Own, Loader::Rechecked, seed);
+        leased.world.spread_ms = LOAD_MS * 4 / 5;
+        for round in 0..80 {
+            leased.world.key = format!("hot:{}", "x".repeat(round + 1));
+            for _ in 0..2 + leased.random.below(7) {
+                if leased.random.below(3) == 0 {
+                    leased.edit();
+                } else {
+                    leased.call();
+                }
+                let gap_ms = leased.random.below(40) as u64;
+                leased.pass(gap_ms);
+            }
+            leased.finish();
+            let stored = leased.node.run(&format!("GETRANGE {} 0 -1", leased.world.key));
+            if let Some(value) = stored.split_whitespace().find(|word| word.contains('.')) {
+                assert_eq!(version_of(value), leased.world.version, "seed {seed}, round {round}");
+            }
+            let pause_ms = leased.random.below(800) as u64;
+            leased.pass(pause_ms);
         }
     }
 }
