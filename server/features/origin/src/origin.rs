@@ -365,7 +365,7 @@ impl Origin {
         let is_repeat = admission.health.is_repeat(attempt, now);
         let lane =
             Lane { source: attempt.source, rule: load.rule_prefix.clone(), is_repeat, unawaited: load.unawaited };
-        let ticket = admission.scheduler.enter(&lane, load.concurrency, load.deadline, waker, now);
+        let ticket = admission.scheduler.enter(&lane, load.concurrency, load.deadline, load.batch, waker, now);
         admission.dispatch();
         Turn { origin: self, lane, ticket, granted: now }
     }

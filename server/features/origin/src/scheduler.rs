@@ -5,12 +5,14 @@
 //!
 //! In overload, the oldest request of a lane has too little time left, and sending it would only waste the origin's work. So a
 //! connection goes to the oldest one that can still reach its readers, as the lane's [`Pace`] tells. Those that cannot finish are
-//! refused early.
+//! refused early, and a lasting [`Overload`] shortens the queue.
 
+mod overload;
 mod pace;
 
 use crate::source::SourceId;
 use larder_base::hash::ProcessHasher;
+use overload::Overload;
 use pace::Pace;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::Hash;
@@ -51,6 +53,7 @@ struct LaneState<W> {
     waiting: BTreeMap<Ticket, W>,
     /// It ends with the lane's last request, so it is never out of date.
     pace: Pace,
+    overload: Overload,
 }
 
 impl<W> LaneState<W> {
@@ -59,6 +62,7 @@ impl<W> LaneState<W> {
         let first = Ticket::first_until(now + self.pace.quick());
         while let Some(late) = self.waiting.first_entry().filter(|oldest| *oldest.key() < first) {
             late.remove();
+            self.overload.note_refusal(self.pace.slow(), now);
         }
     }
 }
@@ -87,25 +91,38 @@ impl<W> Scheduler<W> {
     }
 
     /// Adds a request to a lane. Returns the ticket with which it has to [`Scheduler::leave`]. If the request cannot end by its
-    /// deadline, the waker is dropped, now or later.
+    /// deadline, the waker is dropped, now or later. Requests that were started together have the same `batch`.
     pub(crate) fn enter(
         &mut self,
         lane: &Lane,
         concurrency: Option<usize>,
         deadline: Instant,
+        batch: Instant,
         waker: W,
         now: Instant,
     ) -> Ticket {
-        let empty =
-            || LaneState { active: HashSet::default(), concurrency, waiting: BTreeMap::new(), pace: Pace::default() };
+        let empty = || LaneState {
+            active: HashSet::default(),
+            concurrency,
+            waiting: BTreeMap::new(),
+            pace: Pace::default(),
+            overload: Overload::default(),
+        };
         let state = self.lanes.entry(lane.clone()).or_insert_with(empty);
         self.last_ticket += 1;
         let ticket = Ticket { deadline, number: self.last_ticket };
         state.concurrency = concurrency;
         state.refuse_late(now);
-        let rounds_ahead = state.waiting.len() / self.connections.min(concurrency.unwrap_or(usize::MAX)).max(1);
-        if rounds_ahead == 0 || now + state.pace.quick() * (rounds_ahead as u32 + 1) <= deadline {
+        let connections = self.connections.min(concurrency.unwrap_or(usize::MAX)).max(1);
+        let rounds_ahead = state.waiting.len() / connections;
+        let is_in_time = rounds_ahead == 0 || now + state.pace.quick() * (rounds_ahead as u32 + 1) <= deadline;
+        let slow = state.pace.slow();
+        let awaited = Ticket::first_until(now + slow + lane.unawaited)..;
+        let has_more_than = |rounds: usize| state.waiting.range(awaited.clone()).nth(rounds * connections).is_some();
+        if state.overload.admits(batch, slow, now, has_more_than) && is_in_time {
             state.waiting.insert(ticket, waker);
+        } else {
+            state.overload.note_refusal(slow, now);
         }
         ticket
     }
@@ -204,7 +221,7 @@ mod tests {
     /// Adds 20 requests, and returns how many requests get a connection.
     fn flood(scheduler: &mut Scheduler<u64>, sources: usize, lane: &Lane, concurrency: Option<usize>) -> usize {
         for _ in 0..20 {
-            scheduler.enter(lane, concurrency, *START + TIMEOUT, lane.source.0, *START);
+            scheduler.enter(lane, concurrency, *START + TIMEOUT, *START, lane.source.0, *START);
         }
         std::iter::from_fn(|| scheduler.grant(sources, |_| false, *START)).count()
     }
@@ -252,7 +269,8 @@ mod tests {
     fn a_failing_source_sends_its_newest_request_and_nothing_is_left_behind() {
         let mut scheduler = Scheduler::new(8);
         let lane = lane(0, "a");
-        let tickets = ["old", "middle", "new"].map(|name| scheduler.enter(&lane, None, *START + TIMEOUT, name, *START));
+        let tickets =
+            ["old", "middle", "new"].map(|name| scheduler.enter(&lane, None, *START + TIMEOUT, *START, name, *START));
         assert_eq!(
             [true, false].map(|is_failing| scheduler.grant(1, |_| is_failing, *START)),
             [Some("new"), Some("old")]
@@ -269,57 +287,102 @@ mod tests {
         let lane = Lane { unawaited: TIMEOUT - Duration::from_millis(500), ..lane(0, "a") };
         let at = |ms| *START + Duration::from_millis(ms);
         for since_ms in [0, 600, 700] {
-            scheduler.enter(&lane, None, at(since_ms) + TIMEOUT, since_ms, at(since_ms));
+            scheduler.enter(&lane, None, at(since_ms) + TIMEOUT, at(since_ms), since_ms, at(since_ms));
         }
         assert_eq!(Vec::from_iter(std::iter::from_fn(|| scheduler.grant(1, |_| false, at(800)))), [600, 700, 0]);
     }
 
-    /// A minute of evenly spread requests to eight connections. Returns the answers as a share of the capacity, and the share
-    /// of the requests that are refused within a second.
-    fn simulate(query_ms: u32, load: f64) -> (f64, f64) {
+    /// A minute of evenly spread commands to eight connections.
+    #[derive(Clone, Copy, Debug)]
+    struct Traffic {
+        query_ms: u32,
+        /// In times the capacity.
+        load: f64,
+        /// From this time on, the load is 0.9.
+        until_ms: u64,
+        keys_per_command: usize,
+        client_timeout: Duration,
+    }
+
+    const STEADY: Traffic =
+        Traffic { query_ms: 250, load: 3.0, until_ms: 60_000, keys_per_command: 1, client_timeout: TIMEOUT };
+
+    /// Returns the keys of answered commands as a share of the capacity, and the share of the requests that are refused within a second.
+    fn simulate(traffic: Traffic) -> (f64, f64) {
         let mut scheduler = Scheduler::new(8);
         let lane = lane(0, "a");
-        let query = Duration::from_millis(query_ms.into());
-        let per_ms = 8.0 / f64::from(query_ms);
-        // Each request has its start, and a waker that shows whether the scheduler still has it.
+        let query = Duration::from_millis(traffic.query_ms.into());
+        let per_ms = 8.0 / f64::from(traffic.query_ms);
+        // Each request has its ticket, and a waker that shows whether the scheduler still has it.
         let mut requests: Vec<(Ticket, Arc<usize>)> = Vec::new();
         let mut waiting: Vec<usize> = Vec::new();
-        let mut running: Vec<(Ticket, Instant)> = Vec::new();
-        let mut answered = 0;
+        let mut running: Vec<(usize, Instant)> = Vec::new();
+        let mut answers_by_command: Vec<usize> = Vec::new();
         let mut refused_early = 0;
+        let mut due = 0.0;
         for ms in (0..60_000).step_by(5) {
             let now = *START + Duration::from_millis(ms);
-            for (ticket, since) in running.extract_if(.., |(it, since)| now >= it.deadline.min(*since + query)) {
-                answered += u32::from(now - since >= query);
+            let has_ended = |(at, since): &mut (usize, Instant)| now >= requests[*at].0.deadline.min(*since + query);
+            for (at, since) in running.extract_if(.., has_ended) {
+                let ticket = requests[at].0;
+                let is_awaited = now + TIMEOUT <= ticket.deadline + traffic.client_timeout;
+                answers_by_command[at / traffic.keys_per_command] += usize::from(now - since >= query && is_awaited);
                 scheduler.record(&lane, now - since, now - since < query);
                 scheduler.leave(&lane, ticket);
             }
-            while (requests.len() as f64) < ms as f64 * per_ms * load {
-                let waker = Arc::new(requests.len());
-                waiting.push(*waker);
-                requests.push((scheduler.enter(&lane, None, now + TIMEOUT, waker.clone(), now), waker));
+            while (requests.len() as f64) < due {
+                answers_by_command.push(0);
+                let batch = now + Duration::from_nanos(answers_by_command.len() as u64);
+                for _ in 0..traffic.keys_per_command {
+                    let waker = Arc::new(requests.len());
+                    waiting.push(*waker);
+                    requests.push((scheduler.enter(&lane, None, now + TIMEOUT, batch, waker.clone(), now), waker));
+                }
             }
+            due += 5.0 * per_ms * if ms < traffic.until_ms { traffic.load } else { 0.9 };
             while let Some(at) = scheduler.grant(1, |_| false, now) {
                 waiting.retain(|other| *other != *at);
-                running.push((requests[*at].0, now));
+                running.push((*at, now));
             }
             for at in waiting.extract_if(.., |at| Arc::strong_count(&requests[*at].1) == 1) {
                 refused_early += u32::from(requests[at].0.deadline - now >= TIMEOUT - Duration::from_secs(1));
                 scheduler.leave(&lane, requests[at].0);
             }
         }
-        (f64::from(answered) / (60_000.0 * per_ms), f64::from(refused_early) / requests.len() as f64)
+        let answered: usize = answers_by_command.iter().filter(|count| **count == traffic.keys_per_command).sum();
+        (answered as f64 / (60_000.0 * per_ms), f64::from(refused_early) / requests.len() as f64)
     }
 
     #[test]
     fn in_overload_the_origin_works_for_requests_that_can_finish() {
         for query_ms in [100, 1000, 2000, 2800] {
-            let (answered, refused) = simulate(query_ms, 0.9);
+            let with_load = |load| simulate(Traffic { query_ms, load, ..STEADY });
+            let (answered, refused) = with_load(0.9);
             assert!(answered > 0.84 && refused == 0.0, "{query_ms} ms: {answered}, {refused}");
-            assert!(simulate(query_ms, 2.0).0 > 0.85, "{query_ms} ms");
-            let (answered, refused) = simulate(query_ms, 10.0);
+            assert!(with_load(2.0).0 > 0.85, "{query_ms} ms");
+            let (answered, refused) = with_load(10.0);
             assert!(answered > 0.9 && refused > 0.6, "{query_ms} ms: {answered}, {refused}");
         }
+    }
+
+    #[test]
+    fn in_overload_whole_commands_are_answered_before_their_clients_leave() {
+        for load in [1.5, 3.0, 10.0] {
+            for traffic in [
+                Traffic { load, keys_per_command: 2, ..STEADY },
+                Traffic { load, keys_per_command: 20, ..STEADY },
+                Traffic { load, client_timeout: Duration::from_secs(1), ..STEADY },
+            ] {
+                let (answered, _) = simulate(traffic);
+                assert!(answered > 0.85, "{traffic:?}: {answered}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_burst_that_fits_the_timeout_fails_no_request() {
+        let (_, refused) = simulate(Traffic { load: 10.0, until_ms: 250, ..STEADY });
+        assert!(refused == 0.0, "{refused}");
     }
 
     #[test]
