@@ -123,6 +123,8 @@ pub struct Column {
     pub definition: String,
     pub equality: Equality,
     pub spelling: Spelling,
+    /// The digits before the point to which the database fills a number with zeros, as with MySQL's `ZEROFILL`. Usually 0.
+    pub filled_digits: usize,
     /// Whether the database computes it from other columns, so that the log may lack it.
     pub is_generated: bool,
     /// Whether the log has its old value in every update that changes it, and in every deletion.
@@ -158,6 +160,7 @@ impl Spelling {
             (Equality::Uuid, _) => Spelling::Uuid,
             (_, "bpchar") => Spelling::Padded,
             _ if equality.is_text() => Spelling::Text,
+            (_, "text" | "varchar" | "citext") => Spelling::Text,
             (_, "numeric" | "decimal") => Spelling::Decimal,
             (_, "date") => Spelling::Date,
             (_, "timestamp" | "timestamptz" | "datetime") => Spelling::Timestamp,

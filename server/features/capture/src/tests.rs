@@ -31,6 +31,7 @@ fn relation(kind: RelationKind, columns: &str) -> Relation {
             definition: kind.to_owned(),
             equality,
             spelling: Spelling::of(equality, kind),
+            filled_digits: 0,
             is_generated: kind == "generated",
             is_in_identity: at == 0,
             is_in_key: at == 0,

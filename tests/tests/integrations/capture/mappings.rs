@@ -114,3 +114,26 @@ fn postgres_names_a_key_whose_column_has_a_colon() {
     node.check("KEYS *", r#"["code:US:draft:page"]"#);
     assert!(node.log().contains("write {column:any}"), "{}", node.log());
 }
+
+#[test]
+#[cfg_attr(any(missing = "mariadbd", missing = "mariadb-install-db"), ignore = "needs mariadbd and mariadb-install-db")]
+fn mariadb_names_filled_numbers_and_texts_of_any_collation() {
+    let (shop, file) = users(DatabaseKind::MariaDb);
+    shop.execute("ALTER TABLE users MODIFY id INT(5) ZEROFILL, MODIFY owes DECIMAL(5,2) ZEROFILL");
+    shop.execute("INSERT INTO users VALUES (42, 1.5, NULL, 'a:b')");
+    let mut node = start_node(&file);
+    let update = |node: &mut Node, keys: &str, change: &str| {
+        sync(node);
+        node.check(&format!("MSET code:US:page v {} v", keys.replace(' ', " v ")), "OK");
+        shop.execute(&format!("UPDATE users SET born = coalesce(born + INTERVAL 1 DAY, '2001-01-01'){change}"));
+        sync(node);
+    };
+    for collation in ["utf8mb4_polish_ci", "latin1_german2_ci", "cp1251_general_ci"] {
+        shop.execute(&format!("ALTER TABLE users MODIFY code VARCHAR(5) COLLATE {collation}"));
+        update(&mut node, "user:42 user:00042 owes:1.5 owes:001.50 code:a:b:page", "");
+        node.check("KEYS *", r#"["code:US:page"]"#);
+    }
+    // In cp1251, these two letters have the bytes of another letter in UTF-8.
+    update(&mut node, "code:Рё:page", ", code = _utf8mb4'Рё'");
+    node.check("DBSIZE", "0");
+}

@@ -49,6 +49,8 @@ fn every_kind_of_change_reaches_the_keys() {
     check_change(&shop, node, "INSERT INTO products VALUES (4, 'salt', 1)", "p:4", "salt");
     shop.execute("ANALYZE TABLE products; CREATE USER clerk; GRANT SELECT ON products TO clerk; FLUSH LOGS");
     shop.execute("CREATE TABLE other (id INT PRIMARY KEY); INSERT INTO other VALUES (2); TRUNCATE other");
+    shop.execute("CREATE DATABASE staging; CREATE TABLE staging.products (id INT); TRUNCATE staging.products");
+    shop.execute("ALTER TABLE products ADD INDEX by_cents (cents), COMMENT 'Goods'; DROP TABLE staging.products");
     check_change(&shop, node, &format!("SET binlog_row_image = MINIMAL; {}", rename("oil")), "l:1", "oil");
     node.check("GET p:2", "tea");
 

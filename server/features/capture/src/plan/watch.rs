@@ -336,10 +336,19 @@ fn spell(columns: &[usize], row: &Row<'_>, image: Image) -> Vec<Affected> {
         for parts in std::mem::take(&mut keys) {
             for variant in variants(spelling, text) {
                 keys.push(parts.iter().cloned().chain([variant.to_owned()]).collect());
+                if let Some(filled) = zero_filled(variant, row.columns[column].filled_digits) {
+                    keys.push(parts.iter().cloned().chain([filled]).collect());
+                }
             }
         }
     }
     keys.into_iter().map(|parts| Affected::Key { parts, may_be_new: image == Image::New }).collect()
+}
+
+/// A number with this many digits before its point. `None` if it has them already.
+fn zero_filled(number: &str, digits: usize) -> Option<String> {
+    let missing = digits.saturating_sub(number.find('.').unwrap_or(number.len()));
+    (missing > 0).then(|| "0".repeat(missing) + number)
 }
 
 /// The text in the log, and the shorter ones that applications make of it: `2.00` is also `2.0` and `2`.

@@ -182,6 +182,7 @@ async fn read_catalog(address: &Arc<SqliteAddress>, busy_timeout: Duration) -> R
             equality,
             spelling,
             is_generated: false,
+            filled_digits: 0,
             is_in_identity: false,
             is_in_key: false,
         });

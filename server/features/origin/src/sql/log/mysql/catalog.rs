@@ -202,6 +202,7 @@ async fn read_columns(
         if equality.is_text() && options.loads.charset != "utf8mb4" {
             equality = Equality::FoldedAscii;
         }
+        let spelling = spelling_of(equality, encoding, &data_type);
         let is_virtual = extra.contains("VIRTUAL");
         if is_virtual {
             encoding = Encoding::Unreliable;
@@ -210,7 +211,8 @@ async fn read_columns(
             name,
             definition: format!("{column_type} {collation}"),
             equality,
-            spelling: Spelling::of(equality, &data_type),
+            spelling,
+            filled_digits: filled_digits(&column_type),
             is_generated: is_virtual || extra.contains("STORED") || extra.contains("PERSISTENT"),
             is_in_identity: !is_virtual && (options.logs_old_rows || key == "PRI"),
             is_in_key: key == "PRI",
@@ -224,6 +226,29 @@ async fn read_columns(
     Ok(tables)
 }
 
+/// The keys of a mapping need only the text of a value, whatever it is equal to.
+fn spelling_of(equality: Equality, encoding: Encoding, data_type: &str) -> Spelling {
+    match (encoding, Spelling::of(equality, data_type)) {
+        (Encoding::Utf8 | Encoding::Latin1 | Encoding::Ascii, _) => Spelling::Text,
+        (Encoding::Opaque, Spelling::Text) => Spelling::Unknown,
+        (_, spelling) => spelling,
+    }
+}
+
+/// The numbers in a type such as `decimal(5,2)`.
+fn sizes_in(column_type: &str) -> impl Iterator<Item = u8> {
+    column_type.split(['(', ',', ')']).filter_map(|size| size.parse().ok())
+}
+
+fn filled_digits(column_type: &str) -> usize {
+    if !column_type.ends_with("zerofill") {
+        return 0;
+    }
+    let mut sizes = sizes_in(column_type);
+    let width = sizes.next().unwrap_or(0);
+    width.saturating_sub(sizes.next().unwrap_or(0)).into()
+}
+
 /// `ENUM` and `SET` equal their numbers as well as their labels, and `BINARY` is padded. So their equality is unknown.
 fn compare_as(data_type: &str, column_type: &str, collation: &str) -> (Equality, Encoding) {
     const OPAQUE: (Equality, Encoding) = (Equality::Unknown, Encoding::Opaque);
@@ -235,7 +260,7 @@ fn compare_as(data_type: &str, column_type: &str, collation: &str) -> (Equality,
         "uuid" => (Equality::Uuid, Encoding::Uuid),
         "date" => (Equality::Unknown, Encoding::Date),
         "decimal" => {
-            let mut sizes = column_type.split(['(', ',', ')']).filter_map(|size| size.parse::<u8>().ok());
+            let mut sizes = sizes_in(column_type);
             let encoding =
                 sizes.next().zip(sizes.next()).map(|(precision, scale)| Encoding::Decimal { precision, scale });
             (Equality::Unknown, encoding.unwrap_or(Encoding::Unreliable))
@@ -247,7 +272,8 @@ fn compare_as(data_type: &str, column_type: &str, collation: &str) -> (Equality,
             let encoding = match charset {
                 "utf8mb4" | "utf8mb3" | "utf8" | "ascii" => Encoding::Utf8,
                 "latin1" => Encoding::Latin1,
-                _ => return OPAQUE,
+                "" | "ucs2" | "utf16" | "utf16le" | "utf32" | "swe7" => return OPAQUE,
+                _ => return (Equality::Unknown, Encoding::Ascii),
             };
             // Other binary collations ignore trailing spaces, and `CHAR` loses them.
             if data_type != "char" && ["utf8mb4_0900_bin", "utf8mb4_nopad_bin"].contains(&collation) {
@@ -255,7 +281,7 @@ fn compare_as(data_type: &str, column_type: &str, collation: &str) -> (Equality,
             } else if FOLDING_COLLATIONS.contains(&rules) || FOLDING_COLLATIONS.contains(&name.as_str()) {
                 (if encoding == Encoding::Latin1 { Equality::FoldedAscii } else { Equality::Folded }, encoding)
             } else {
-                OPAQUE
+                (Equality::Unknown, encoding)
             }
         }
         _ => OPAQUE,

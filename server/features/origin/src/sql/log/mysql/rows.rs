@@ -62,6 +62,8 @@ pub(super) enum Encoding {
     Uuid,
     Utf8,
     Latin1,
+    /// A character set that agrees with ASCII. Texts with other characters stay opaque.
+    Ascii,
     Date,
     Decimal {
         precision: u8,
@@ -164,7 +166,7 @@ impl RowFormat {
         let widths: Vec<Width> = types.iter().map(|it| Width::read(*it, &mut metadata)).collect::<Option<_>>()?;
         let fits = |(encoding, width): (&Encoding, &Width)| match encoding {
             Encoding::Signed | Encoding::Unsigned => matches!(width, Width::Integer(_)),
-            Encoding::Uuid | Encoding::Utf8 | Encoding::Latin1 => matches!(width, Width::Prefixed(_)),
+            Encoding::Uuid | Encoding::Utf8 | Encoding::Latin1 | Encoding::Ascii => matches!(width, Width::Prefixed(_)),
             Encoding::Date | Encoding::Decimal { .. } => matches!(width, Width::Fixed(_)),
             Encoding::Opaque | Encoding::Unreliable => true,
         };
@@ -267,7 +269,9 @@ fn convert(encoding: Encoding, bytes: &[u8]) -> Option<Vec<u8>> {
             format!("{:04}-{:02}-{:02}", bits >> 9, (bits >> 5) & 15, bits & 31)
         }
         Encoding::Decimal { precision, scale } => decimal(bytes, precision.checked_sub(scale)?.into(), scale.into())?,
-        Encoding::Opaque => return Some(bytes.to_vec()),
+        // No UTF-8 begins with this byte, so nothing takes the value for its text.
+        Encoding::Ascii if !bytes.is_ascii() => return Some([&[0xff], bytes].concat()),
+        Encoding::Ascii | Encoding::Opaque => return Some(bytes.to_vec()),
         Encoding::Unreliable => return None,
     };
     Some(text.into_bytes())

@@ -82,13 +82,58 @@ pub(super) fn classify(text: &[u8]) -> StatementKind {
             if first == "CREATE" && is_table && words.any(|word| word == "SELECT") {
                 return StatementKind::Unknown;
             }
-            if first == "CREATE" && second == "TABLE" {
+            if second == "TABLE" && (first == "CREATE" || first == "ALTER" && alters_no_rows(text)) {
                 return StatementKind::CatalogOnly;
             }
             kind.unwrap_or(StatementKind::Unknown)
         }
         _ => StatementKind::Unknown,
     }
+}
+
+/// Whether an `ALTER TABLE` concerns only indexes, the comment or the counter.
+fn alters_no_rows(text: &[u8]) -> bool {
+    let Some(outline) = outline(text) else { return false };
+    let outline: Vec<&str> = outline.iter().map(String::as_str).collect();
+    let (["ALTER", "TABLE", _, ".", _, clauses @ ..] | ["ALTER", "TABLE", _, clauses @ ..]) = &outline[..] else {
+        return false;
+    };
+    clauses.split(|token| *token == ",").all(|clause| {
+        matches!(
+            clause,
+            ["ADD", "INDEX" | "KEY" | "UNIQUE", ..]
+                | ["ADD", "FULLTEXT" | "SPATIAL", "INDEX" | "KEY", ..]
+                | ["ADD", "CONSTRAINT", _, "UNIQUE", ..]
+                | ["DROP" | "RENAME", "INDEX" | "KEY", ..]
+                | ["ALGORITHM" | "LOCK" | "COMMENT" | "AUTO_INCREMENT", _]
+        )
+    })
+}
+
+/// The tokens outside parentheses, without `=`. `None` if the server may split the statement differently.
+fn outline(text: &[u8]) -> Option<Vec<String>> {
+    // Escapes depend on the session's mode, and `--` starts a comment only before a space.
+    let plain = str::from_utf8(text).ok()?;
+    if plain.contains('\\') || plain.replace("-- ", "").contains("--") {
+        return None;
+    }
+    let mut words = Words(text);
+    let mut tokens = Vec::new();
+    let mut depth = 0_usize;
+    while let Some(token) = words.next_token() {
+        match token {
+            Token::Symbol(b'(') => depth += 1,
+            Token::Symbol(b')') => depth = depth.checked_sub(1)?,
+            _ if depth > 0 => {}
+            Token::Symbol(b'=') => {}
+            // These continue a name, whose start may look like a keyword.
+            Token::Symbol(b'$' | 0x80..) => return None,
+            Token::Symbol(symbol) => tokens.push(char::from(symbol).to_string()),
+            Token::Quoted => tokens.push(String::new()),
+            Token::Word(word) => tokens.push(word),
+        }
+    }
+    (depth == 0).then_some(tokens)
 }
 
 /// The start of DDL, with the names of all that it changes. The rest may name what it only refers to.
@@ -119,19 +164,35 @@ pub(super) fn is_of_system_table(text: &[u8], database: &[u8]) -> bool {
 
 /// Whether a statement may name a table. `database` is the current one of its session.
 pub(super) fn may_name_table(text: &[u8], database: &[u8], table: &TableName) -> bool {
-    may_name(text, &table.name) && (may_name(database, &table.schema) || may_name(text, &table.schema))
+    let is_in_its_database = |at| !ends_in_other_qualifier(&text[..at], &table.schema);
+    (is_spelled_variously(&table.name) || places_of(text, &table.name).any(is_in_its_database))
+        && (may_name(database, &table.schema) || may_name(text, &table.schema))
+}
+
+/// Whether the text before a name ends as `staging.` does, with another database than `schema`.
+fn ends_in_other_qualifier(before: &[u8], schema: &str) -> bool {
+    let Some(qualifier) = before.strip_suffix(b"`").unwrap_or(before).strip_suffix(b".") else { return false };
+    let qualifier = qualifier.strip_suffix(b"`").unwrap_or(qualifier);
+    // Digits alone may be the version of a comment that is executed.
+    let is_name = qualifier.iter().rev().take_while(|byte| is_of_word(**byte)).any(|byte| !byte.is_ascii_digit());
+    is_name && !may_name(&qualifier[qualifier.len().saturating_sub(schema.len() + 1)..], schema)
 }
 
 /// Whether the name occurs as a word, in any case. Strings and comments count, so that no quoting rule can hide it.
 pub(super) fn may_name(text: &[u8], name: &str) -> bool {
-    // Such a name is spelled differently in another character set, or between quotes.
-    if name.is_empty() || !name.is_ascii() || name.contains(['`', '"', ']']) {
-        return true;
-    }
-    text.windows(name.len()).enumerate().any(|(at, window)| {
+    is_spelled_variously(name) || places_of(text, name).next().is_some()
+}
+
+/// Whether a name is spelled differently in another character set, or between quotes.
+fn is_spelled_variously(name: &str) -> bool {
+    name.is_empty() || !name.is_ascii() || name.contains(['`', '"', ']'])
+}
+
+fn places_of(text: &[u8], name: &str) -> impl Iterator<Item = usize> {
+    (0..(text.len() + 1).saturating_sub(name.len())).filter(move |&at| {
         // A digit before it may belong to the version of a comment that is executed.
         let before = at.checked_sub(1).and_then(|at| text.get(at));
-        window.eq_ignore_ascii_case(name.as_bytes())
+        text[at..at + name.len()].eq_ignore_ascii_case(name.as_bytes())
             && !before.is_some_and(|byte| byte.is_ascii_alphabetic() || *byte == b'_')
             && !text.get(at + name.len()).is_some_and(|byte| is_of_word(*byte))
     })
@@ -154,6 +215,23 @@ impl Iterator for Words<'_> {
 
     fn next(&mut self) -> Option<String> {
         loop {
+            if let Token::Word(word) = self.next_token()? {
+                return Some(word);
+            }
+        }
+    }
+}
+
+enum Token {
+    Word(String),
+    /// A string or a name in quotes.
+    Quoted,
+    Symbol(u8),
+}
+
+impl Words<'_> {
+    fn next_token(&mut self) -> Option<Token> {
+        loop {
             self.0 = match self.0 {
                 [] => return None,
                 // The server runs the text of such a comment.
@@ -162,12 +240,19 @@ impl Iterator for Words<'_> {
                 }
                 [b'/', b'*', rest @ ..] => behind(rest, b"*/"),
                 [b'#', rest @ ..] | [b'-', b'-', rest @ ..] => behind(rest, b"\n"),
-                [quote @ (b'`' | b'\'' | b'"'), rest @ ..] => behind(rest, &[*quote]),
-                [first, rest @ ..] if !is_of_word(*first) => rest,
+                [quote @ (b'`' | b'\'' | b'"'), rest @ ..] => {
+                    self.0 = behind(rest, &[*quote]);
+                    return Some(Token::Quoted);
+                }
+                [first, rest @ ..] if first.is_ascii_whitespace() => rest,
+                [first, rest @ ..] if !is_of_word(*first) => {
+                    self.0 = rest;
+                    return Some(Token::Symbol(*first));
+                }
                 text => {
                     let (word, rest) = text.split_at(text.iter().take_while(|byte| is_of_word(**byte)).count());
                     self.0 = rest;
-                    return Some(String::from_utf8_lossy(word).to_ascii_uppercase());
+                    return Some(Token::Word(String::from_utf8_lossy(word).to_ascii_uppercase()));
                 }
             };
         }
@@ -209,6 +294,28 @@ mod tests {
     }
 
     #[test]
+    fn indexes_and_comments_change_no_rows() {
+        for (text, changes_rows) in [
+            ("alter table `t` add index `t_a_b_index`(`a`, `b`)", false),
+            ("ALTER TABLE shop.t ADD UNIQUE (a), DROP KEY b, ALGORITHM=INPLACE, LOCK = NONE", false),
+            ("ALTER TABLE t ADD CONSTRAINT u UNIQUE (a(9)), COMMENT 'a, b', AUTO_INCREMENT=7", false),
+            ("ALTER IGNORE TABLE t ADD UNIQUE (a)", true),
+            ("ALTER TABLE t ADD INDEX (a), DROP b", true),
+            ("ALTER TABLE t ADD INDEX (a) /*!50100 , DROP b */", true),
+            ("ALTER TABLE t ADD INDEX ((a--1)), DROP b", true),
+            (r"ALTER TABLE t ADD INDEX (a) COMMENT '\'', DROP b, COMMENT '\''", true),
+            ("ALTER TABLE t ADD `index` INT", true),
+            ("ALTER TABLE t ADD key$ INT", true),
+            ("ALTER TABLE t ADD keyé INT", true),
+            ("ALTER TABLE t ADD PRIMARY KEY (a)", true),
+            ("ALTER TABLE t COMMENT 'a' ENGINE BLACKHOLE", true),
+            ("ALTER TABLE t", true),
+        ] {
+            assert_eq!(classify(text.as_bytes()) == StatementKind::TableDdl, changes_rows, "{text}");
+        }
+    }
+
+    #[test]
     fn ddl_does_not_change_what_it_refers_to() {
         for (text, changes_items) in [
             ("ALTER TABLE a ADD FOREIGN KEY (b) REFERENCES items (id)", false),
@@ -229,6 +336,13 @@ mod tests {
             ("RENAME TABLE a TO `shop`.`items`", "", true),
             ("TRUNCATE /*!50100items*/", "shop", true),
             ("TRUNCATE items", "other", false),
+            ("TRUNCATE staging.items", "shop", false),
+            ("TRUNCATE `shop_2`.`items`", "shop", false),
+            ("TRUNCATE workshop.items", "shop", false),
+            ("RENAME TABLE staging.items TO items", "shop", true),
+            ("RENAME TABLE staging.items TO SHOP . items", "staging", true),
+            ("TRUNCATE /*!50100shop.items*/", "other", true),
+            ("TRUNCATE /*!50100.items*/", "shop", true),
             ("DROP TABLE old_items, items2", "shop", false),
         ] {
             assert_eq!(may_name_table(text.as_bytes(), database.as_bytes(), &table), is_named, "{text}");

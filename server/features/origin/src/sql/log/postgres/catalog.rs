@@ -257,6 +257,7 @@ fn column_of(row: &TextRow) -> Column {
         definition: row.text(6).to_owned(),
         equality,
         spelling: Spelling::of(equality, row.text(5)),
+        filled_digits: 0,
         is_generated,
         is_in_identity: row.is_true(4) && !is_generated,
         is_in_key: row.is_true(7),
