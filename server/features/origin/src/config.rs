@@ -7,6 +7,7 @@ mod fields;
 mod http_headers;
 #[cfg(feature = "sql")]
 mod listen;
+mod succession;
 #[cfg(test)]
 mod tests;
 
@@ -26,12 +27,13 @@ use larder_base::{secret, text_file};
 use larder_capture::Dialect;
 use larder_rules::rule_set::check_prefix;
 use larder_rules::{RULE_FIELDS, RuleError, RulePolicy, RuleValueError, duration_text};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use succession::{Succession, source_label};
 
 /// The largest file of origins or credentials, in bytes.
 const FILE_MAX: u64 = 1 << 20;
@@ -117,8 +119,9 @@ pub(crate) struct OriginFile {
     pub(crate) origins_by_name: BTreeMap<String, OriginEntry>,
     /// The sources by a digest of all their fields.
     sources_by_definition: BTreeMap<u64, Arc<Source>>,
-    /// The names of all `[origin.NAME]` tables, also of those that are still to be read.
-    table_names: BTreeSet<String>,
+    /// The name of each source's origin, by its [`source_label`].
+    origin_names_by_source: BTreeMap<String, String>,
+    succession: Succession,
     /// The number in the name of the last origin that a table has given by its URL.
     last_url_number: usize,
 }
@@ -181,11 +184,17 @@ fn parse_after(path: &Path, text: &str, previous: &OriginFile, files: &FileLog) 
     let (origins, queries, rules) = (top.named_tables("origin")?, top.named_tables("query")?, top.tables("rule")?);
     let mappings = top.tables("invalidate")?;
     top.finish()?;
-    file.table_names = origins.iter().map(|(name, _)| name.clone()).collect();
+    file.succession = Succession::new(origins.iter().map(|(name, _)| name.clone()).collect());
+    for (name, fields) in &queries {
+        file.succession.note_source(Some(name), fields, previous);
+    }
+    for fields in &rules {
+        file.succession.note_source(None, fields, previous);
+    }
     for (name, mut fields) in origins {
         let advice = "an origin needs one of url, url-env and url-file";
         let url = url_in(&mut fields, "url", advice)?.ok_or_else(|| fields.invalid("url", advice))?;
-        file.add_origin(name, url, &mut fields, previous)?;
+        file.add_origin(name.clone(), &name, url, &mut fields, previous)?;
         fields.finish()?;
     }
     for (name, mut fields) in queries {
@@ -295,12 +304,13 @@ impl OriginFile {
     fn add_origin(
         &mut self,
         name: String,
+        heir: &str,
         url: String,
         fields: &mut Fields<'_>,
         previous: &OriginFile,
     ) -> Parsed<Arc<Origin>> {
         let mark = fields.mark();
-        let origin = match self.predecessor(&name, &url, previous) {
+        let origin = match self.predecessor(&name, heir, &url, previous) {
             Some(earlier)
                 if earlier.origin.name == name && earlier.url == url && fields.confirm(&earlier.definition) =>
             {
@@ -315,11 +325,10 @@ impl OriginFile {
         Ok(origin)
     }
 
-    /// The previous origin whose running requests count against the limit of a new one: that of its name, or else one whose name
-    /// is gone. Both are at the same server, since requests that hang at another must not delay these.
-    fn predecessor<'a>(&self, name: &str, url: &str, previous: &'a OriginFile) -> Option<&'a OriginEntry> {
-        let renamed = previous.origins_by_name.values().filter(|entry| !self.table_names.contains(&entry.origin.name));
-        for entry in previous.origins_by_name.get(name).into_iter().chain(renamed) {
+    /// The previous origin whose running requests count against the limit of a new one. Both are at the same server, since
+    /// requests that hang at another must not delay these.
+    fn predecessor<'a>(&self, name: &str, heir: &str, url: &str, previous: &'a OriginFile) -> Option<&'a OriginEntry> {
+        for entry in self.succession.candidates(name, heir, previous) {
             let places = &entry.origin.limits.places;
             let is_taken = self.origins.iter().any(|origin| Arc::ptr_eq(&origin.limits.places, places));
             if !is_taken && server_of(&entry.url) == server_of(url) {
@@ -341,7 +350,12 @@ impl OriginFile {
     }
 
     /// The origin that a table names, or a new one for its URL. Also returns the path of an HTTP URL.
-    fn origin_of(&mut self, fields: &mut Fields<'_>, previous: &OriginFile) -> Parsed<(Arc<Origin>, Option<String>)> {
+    fn origin_of(
+        &mut self,
+        label: &str,
+        fields: &mut Fields<'_>,
+        previous: &OriginFile,
+    ) -> Parsed<(Arc<Origin>, Option<String>)> {
         let text = fields.required("origin")?;
         if !text.contains(':') {
             let origin = self.origins_by_name.get(&text).map(|entry| entry.origin.clone());
@@ -352,7 +366,7 @@ impl OriginFile {
         let path_start = url.match_indices('/').nth(2).filter(|_| url.starts_with("http")).map(|(at, _)| at);
         let path = path_start.map(|at| url.split_off(at));
         let name = self.next_url_name();
-        Ok((self.add_origin(name, url, fields, previous)?, path))
+        Ok((self.add_origin(name, label, url, fields, previous)?, path))
     }
 
     fn add_source(
@@ -362,7 +376,9 @@ impl OriginFile {
         fields: &mut Fields<'_>,
         previous: &OriginFile,
     ) -> Parsed<()> {
-        let (origin, path) = self.origin_of(fields, previous)?;
+        let label = source_label(query_name.as_deref(), fields);
+        let (origin, path) = self.origin_of(&label, fields, previous)?;
+        self.origin_names_by_source.insert(label, origin.name.clone());
         let mark = fields.mark();
         let keys = format!("{:?}", (&pattern, &query_name, &path));
         let (request, bulk, warm_query, shape) = if origin.is_http() && query_name.is_some() {

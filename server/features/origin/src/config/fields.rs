@@ -55,6 +55,11 @@ impl<'a> Fields<'a> {
         self.table.get(name).is_some()
     }
 
+    /// A field's text, which does not count as read.
+    pub(super) fn peek(&self, name: &str) -> &str {
+        self.table.get(name).and_then(|value| value.get_ref().as_str()).unwrap_or_default()
+    }
+
     pub(super) fn was_read(&self, name: &str) -> bool {
         self.known.iter().any(|known| known == name)
     }

@@ -130,3 +130,16 @@ fn a_limit_passes_to_one_origin_at_the_same_server() {
     assert_eq!(predecessors(&unnamed(1), &(unnamed(2) + &unnamed(1))), "none url1");
     assert_eq!(predecessors(&unnamed(1), &named("a", 1)), "url1");
 }
+
+#[test]
+fn among_several_origins_at_one_server_a_limit_follows_the_rules() {
+    let unnamed = |prefix: &str| rule(&format!("{prefix}:{{id}}"), "http://localhost:1/{id}", "");
+    let named = |name: &str, prefix: &str| {
+        let rule = rule(&format!("{prefix}:{{id}}"), name, "path = '/{id}'");
+        format!("[origin.{name}]\nurl = 'http://localhost:1'\n{rule}\n")
+    };
+    assert_eq!(predecessors(&unnamed("p"), &(unnamed("q") + &unnamed("p"))), "none url1");
+    assert_eq!(predecessors(&(unnamed("q") + &unnamed("p")), &unnamed("p")), "url2");
+    assert_eq!(predecessors(&named("o", "p"), &(named("a", "q") + &named("b", "p"))), "none o");
+    assert_eq!(predecessors(&(named("a", "q") + &named("b", "p")), &(named("x", "p") + &named("y", "q"))), "b a");
+}
