@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 /// The number of loads from which on ended ones are not kept.
 const KEPT_MAX: usize = 20_000;
@@ -64,6 +65,10 @@ impl OriginLoad {
 impl Awaited for OriginLoad {
     fn is_pending(&self, _: u64) -> bool {
         self.result().is_none()
+    }
+
+    fn note_departure(&self, now_ms: u64) {
+        self.source.note_departure(Duration::from_millis(now_ms.saturating_sub(self.started_ms)));
     }
 }
 

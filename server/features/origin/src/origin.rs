@@ -370,6 +370,10 @@ impl Origin {
         Turn { origin: self, lane, ticket, granted: now }
     }
 
+    pub(crate) fn note_departure(&self, source: SourceId, patience: Duration) {
+        self.admission.lock().scheduler.note_departure(source, patience, Instant::now());
+    }
+
     /// The error is the time to wait, in milliseconds.
     fn admit_rate(&self) -> Result<(), u64> {
         self.limits.requests_per_second.map_or(Ok(()), |rate| self.rate.admit(1, rate, self.now_ms()))

@@ -134,6 +134,15 @@ impl<W> Scheduler<W> {
         }
     }
 
+    /// Notes that a reader has given up after waiting for `patience`.
+    pub(crate) fn note_departure(&mut self, source: SourceId, patience: Duration, now: Instant) {
+        for (lane, state) in &mut self.lanes {
+            if lane.source == source && !state.waiting.is_empty() {
+                state.overload.note_departure(patience, state.pace.slow(), now);
+            }
+        }
+    }
+
     /// Removes a request, whether it waits, has a connection or was refused.
     pub(crate) fn leave(&mut self, lane: &Lane, ticket: Ticket) {
         let Some(state) = self.lanes.get_mut(lane) else { return };
@@ -302,10 +311,18 @@ mod tests {
         until_ms: u64,
         keys_per_command: usize,
         client_timeout: Duration,
+        /// One in so many clients closes its connection at that timeout. The others just stop waiting.
+        closing_one_in: usize,
     }
 
-    const STEADY: Traffic =
-        Traffic { query_ms: 250, load: 3.0, until_ms: 60_000, keys_per_command: 1, client_timeout: TIMEOUT };
+    const STEADY: Traffic = Traffic {
+        query_ms: 250,
+        load: 3.0,
+        until_ms: 60_000,
+        keys_per_command: 1,
+        client_timeout: TIMEOUT,
+        closing_one_in: usize::MAX,
+    };
 
     /// Returns the keys of answered commands as a share of the capacity, and the share of the requests that are refused within a second.
     fn simulate(traffic: Traffic) -> (f64, f64) {
@@ -329,6 +346,12 @@ mod tests {
                 answers_by_command[at / traffic.keys_per_command] += usize::from(now - since >= query && is_awaited);
                 scheduler.record(&lane, now - since, now - since < query);
                 scheduler.leave(&lane, ticket);
+            }
+            for at in waiting.iter().chain(running.iter().map(|(at, _)| at)) {
+                let is_timeout = now + TIMEOUT == requests[*at].0.deadline + traffic.client_timeout;
+                if is_timeout && (at + 1).is_multiple_of(traffic.closing_one_in) {
+                    scheduler.note_departure(lane.source, traffic.client_timeout, now);
+                }
             }
             while (requests.len() as f64) < due {
                 answers_by_command.push(0);
@@ -377,6 +400,23 @@ mod tests {
                 assert!(answered > 0.85, "{traffic:?}: {answered}");
             }
         }
+    }
+
+    #[test]
+    fn clients_that_give_up_show_an_overload_before_the_queue_overflows() {
+        for (query_ms, load, timeout_ms) in [(100, 1.05, 500), (100, 1.1, 1000), (100, 2.0, 250), (20, 1.05, 500)] {
+            let client_timeout = Duration::from_millis(timeout_ms);
+            let traffic = Traffic { query_ms, load, client_timeout, closing_one_in: 1, ..STEADY };
+            let (answered, _) = simulate(traffic);
+            assert!(answered > 0.85, "{traffic:?}: {answered}");
+        }
+    }
+
+    #[test]
+    fn a_few_clients_that_give_up_fail_no_request_of_the_others() {
+        let burst = Traffic { load: 10.0, until_ms: 250, ..STEADY };
+        let (_, refused) = simulate(Traffic { client_timeout: Duration::from_millis(500), closing_one_in: 8, ..burst });
+        assert!(refused == 0.0, "{refused}");
     }
 
     #[test]

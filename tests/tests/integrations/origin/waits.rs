@@ -1,9 +1,10 @@
 //! What happens while a load is under way: other readers, pipelines, writes and limits.
 
 use crate::origin::web_server::WebServer;
-use crate::origin::{check_failure, send_all, stat, wait_for_reply, wait_for_stat};
-use larder_tests::{Node, free_address};
+use crate::origin::{WAIT_MAX, check_failure, send_all, stat, wait_for_reply, wait_for_stat};
+use larder_tests::{Node, free_address, wait_long};
 use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 #[test]
@@ -115,6 +116,25 @@ fn connections_queue_and_rate_are_limited() {
     web.release();
     reader.expect_matches(r#"["/1", *, "/8"]"#);
     assert!(start.elapsed() > Duration::from_millis(900));
+}
+
+/// The queue has room and time for all these loads.
+#[test]
+fn reads_fail_fast_while_clients_keep_giving_up() {
+    let (web, mut node) = WebServer::with_node(&["connections = 1", "timeout = '10m'"]);
+    web.hold();
+    let mut key = 0;
+    wait_long(WAIT_MAX, "a read is refused", || {
+        key += 1;
+        let mut reader = TcpStream::connect(node.address()).unwrap();
+        reader.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
+        write!(reader, "GET p:{key}\r\n").unwrap();
+        let mut reply = [0; 12];
+        (reader.read_exact(&mut reply).is_ok() && reply == *b"-ORIGIN busy", format!("{key} reads"))
+    });
+    web.release();
+    wait_for_reply(&mut node, "GET p:0", "/0");
+    node.check("GET p:2", "/2");
 }
 
 #[test]

@@ -2,7 +2,8 @@
 //!
 //! A long queue lets a burst pass without errors. In lasting overload it gains nothing: each request waits as long as it may, its
 //! client may have left, and one key of a command is loaded while the next runs out of time. As in CoDel, the queue is therefore
-//! cut short once it has kept overflowing.
+//! cut short once it has kept overflowing, or many readers have kept giving up. Its length alone proves nothing: a pool of patient
+//! workers keeps it long, and loses no read.
 
 use std::time::Duration;
 use tokio::time::Instant;
@@ -12,8 +13,11 @@ const ONSET: Duration = Duration::from_millis(500);
 /// It is over when none has been refused for this long, besides the time of two requests.
 const CALM: Duration = Duration::from_secs(1);
 /// The short queue holds this many requests for each connection, or as many as take this time.
-const ROUNDS: u32 = 2;
+const ROUNDS: usize = 2;
 const DELAY: Duration = Duration::from_millis(100);
+/// Readers that give up count as refusals once they are more than one in this many requests, and more than a few.
+const DEPARTURE_WEIGHT: u32 = 5;
+const DEPARTURE_SCORE_MAX: u32 = 4 * DEPARTURE_WEIGHT;
 
 #[derive(Default)]
 pub(super) struct Overload {
@@ -21,6 +25,10 @@ pub(super) struct Overload {
     refusals: Option<(Instant, Instant)>,
     /// The last batch, and whether it was admitted.
     batch: Option<(Instant, bool)>,
+    /// Rises by [`DEPARTURE_WEIGHT`] with each reader that gives up, and falls by one with each batch.
+    departure_score: u32,
+    /// How long the last of those readers has waited, during an overload.
+    patience: Option<Duration>,
 }
 
 impl Overload {
@@ -28,6 +36,15 @@ impl Overload {
     pub(super) fn note_refusal(&mut self, slow: Duration, now: Instant) {
         self.end_if_calm(slow, now);
         self.refusals = Some((self.refusals.map_or(now, |(first, _)| first), now));
+    }
+
+    /// Notes a reader that has given up after waiting for `patience`.
+    pub(super) fn note_departure(&mut self, patience: Duration, slow: Duration, now: Instant) {
+        self.departure_score = DEPARTURE_SCORE_MAX.min(self.departure_score + DEPARTURE_WEIGHT);
+        if self.departure_score == DEPARTURE_SCORE_MAX {
+            self.note_refusal(slow, now);
+            self.patience = Some(patience);
+        }
     }
 
     /// Whether a request may wait. `has_more_than` tells whether the queue is longer than a number of requests for each connection.
@@ -46,13 +63,23 @@ impl Overload {
         }
         self.end_if_calm(slow, now);
         let is_lasting = self.refusals.is_some_and(|(first, last)| last - first >= ONSET);
-        let rounds = u128::from(ROUNDS).max(DELAY.as_micros() / slow.as_micros().max(1));
-        let is_admitted = !is_lasting || !has_more_than(rounds as usize);
+        let rounds_in = |time: Duration| (time.as_micros() / slow.as_micros().max(1)) as usize;
+        let mut rounds = ROUNDS.max(rounds_in(DELAY));
+        if let Some(patience) = self.patience {
+            // `slow` is zero if no request has ended in all the time that readers have waited.
+            let awaited_rounds = if slow.is_zero() { 0 } else { rounds_in(patience.saturating_sub(slow)) };
+            rounds = rounds.min(awaited_rounds.max(1));
+        }
+        let is_admitted = !is_lasting || !has_more_than(rounds);
+        self.departure_score = self.departure_score.saturating_sub(1);
         self.batch = Some((batch, is_admitted));
         is_admitted
     }
 
     fn end_if_calm(&mut self, slow: Duration, now: Instant) {
-        self.refusals.take_if(|(_, last)| now - *last > CALM + slow * 2);
+        if self.refusals.is_some_and(|(_, last)| now - last > CALM + slow * 2) {
+            self.refusals = None;
+            self.patience = None;
+        }
     }
 }
