@@ -139,6 +139,8 @@ pub enum Spelling {
     Integer,
     Uuid,
     Text,
+    /// Text, and its bytes in `latin1`: the application may store UTF-8 through a connection in that character set.
+    Latin1,
     /// Text with or without the spaces that fill its column.
     Padded,
     /// A number with or without the zeros that end its fraction.

@@ -16,6 +16,7 @@ mod exemption;
 #[cfg(feature = "sql")]
 mod filter;
 mod folding;
+pub mod latin1;
 #[cfg(feature = "sql")]
 mod page;
 mod part_tags;

@@ -137,3 +137,21 @@ fn mariadb_names_filled_numbers_and_texts_of_any_collation() {
     update(&mut node, "code:Рё:page", ", code = _utf8mb4'Рё'");
     node.check("DBSIZE", "0");
 }
+
+#[test]
+#[cfg_attr(any(missing = "mariadbd", missing = "mariadb-install-db"), ignore = "needs mariadbd and mariadb-install-db")]
+fn mariadb_names_the_utf8_that_is_stored_through_a_latin1_connection() {
+    let (shop, file) = users(DatabaseKind::MariaDb);
+    shop.execute("INSERT INTO users VALUES (42, 1.5, NULL, _latin1'é€')");
+    let text = std::fs::read_to_string(&file).unwrap();
+    std::fs::write(&file, text.replace(&shop.url(), &format!("{}?charset=latin1", shop.url()))).unwrap();
+    let mut node = start_node(&file);
+    for charset in ["latin1", "utf8mb4"] {
+        shop.execute(&format!("ALTER TABLE users MODIFY code VARCHAR(5) CHARACTER SET {charset}"));
+        sync(&mut node);
+        node.check("MSET code:é€:page v code:US:page v", "OK");
+        shop.execute("UPDATE users SET owes = owes + 1");
+        sync(&mut node);
+        node.check("KEYS *", r#"["code:US:page"]"#);
+    }
+}

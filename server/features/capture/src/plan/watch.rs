@@ -8,6 +8,7 @@ use crate::comparison::{Equals, Spellings, equals, select};
 use crate::dependent::{Affected, PartKind};
 use crate::exemption::{Exemption, PageExemption};
 use crate::filter::Filter;
+use crate::latin1;
 use crate::page::SortColumn;
 use crate::read_set::{UNRECORDED_TAG, tags_of_change};
 use crate::row_change::{Cell, RowChange};
@@ -333,12 +334,17 @@ fn spell(columns: &[usize], row: &Row<'_>, image: Image) -> Vec<Affected> {
             _ => None,
         };
         let Some(text) = text else { return vec![Affected::All] };
+        let mut texts = Vec::new();
+        for variant in variants(spelling, text) {
+            texts.push(variant.to_owned());
+            texts.extend(zero_filled(variant, row.columns[column].filled_digits));
+        }
+        if spelling == Spelling::Latin1 && !text.is_ascii() {
+            texts.extend(latin1::encode(text).and_then(|bytes| String::from_utf8(bytes).ok()));
+        }
         for parts in std::mem::take(&mut keys) {
-            for variant in variants(spelling, text) {
-                keys.push(parts.iter().cloned().chain([variant.to_owned()]).collect());
-                if let Some(filled) = zero_filled(variant, row.columns[column].filled_digits) {
-                    keys.push(parts.iter().cloned().chain([filled]).collect());
-                }
+            for text in &texts {
+                keys.push(parts.iter().chain([text]).cloned().collect());
             }
         }
     }

@@ -139,7 +139,7 @@ pub(super) fn describe(plan: &Plan, place: usize) -> DependentReport {
         Spelling::Decimal => Hole::Decimal,
         Spelling::Date => Hole::Date,
         Spelling::Timestamp | Spelling::Punctuated => Hole::Punctuated,
-        Spelling::Text | Spelling::Padded | Spelling::Unknown => Hole::Text,
+        Spelling::Text | Spelling::Latin1 | Spelling::Padded | Spelling::Unknown => Hole::Text,
     };
     DependentReport {
         version: plan.version(place),

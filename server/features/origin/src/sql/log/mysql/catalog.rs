@@ -202,7 +202,10 @@ async fn read_columns(
         if equality.is_text() && options.loads.charset != "utf8mb4" {
             equality = Equality::FoldedAscii;
         }
-        let spelling = spelling_of(equality, encoding, &data_type);
+        let mut spelling = spelling_of(equality, encoding, &data_type);
+        if spelling == Spelling::Text && options.loads.charset.eq_ignore_ascii_case("latin1") {
+            spelling = Spelling::Latin1;
+        }
         let is_virtual = extra.contains("VIRTUAL");
         if is_virtual {
             encoding = Encoding::Unreliable;

@@ -4,18 +4,11 @@
 //! compared. The decoder of `mysql_common` converts every value, takes time that is quadratic in the number of columns, and lacks
 //! MariaDB's compressed columns.
 
-use larder_capture::Cell;
+use larder_capture::{Cell, latin1};
 use std::sync::Arc;
 
 /// An event with more cells counts as a change of its whole table.
 const CELLS_MAX: usize = 1 << 18;
-
-/// What the bytes `0x80` to `0x9f` mean in MySQL's `latin1`, which is Windows-1252. The others are their code points.
-const LATIN1_HIGH: [u16; 32] = [
-    0x20ac, 0x81, 0x201a, 0x192, 0x201e, 0x2026, 0x2020, 0x2021, 0x2c6, 0x2030, 0x160, 0x2039, 0x152, 0x8d, 0x17d,
-    0x8f, 0x90, 0x2018, 0x2019, 0x201c, 0x201d, 0x2022, 0x2013, 0x2014, 0x2dc, 0x2122, 0x161, 0x203a, 0x153, 0x9d,
-    0x17e, 0x178,
-];
 
 /// The unread part of an event.
 pub(super) struct Input<'a>(pub(super) &'a [u8]);
@@ -259,11 +252,7 @@ fn convert(encoding: Encoding, bytes: &[u8]) -> Option<Vec<u8>> {
             uuid(padded)
         }
         Encoding::Utf8 => str::from_utf8(bytes).ok()?.to_owned(),
-        Encoding::Latin1 => {
-            let high = |byte: u8| LATIN1_HIGH.get(usize::from(byte.checked_sub(0x80)?)).copied();
-            let decode = |byte: &u8| high(*byte).map_or(Some(char::from(*byte)), |it| char::from_u32(u32::from(it)));
-            bytes.iter().map(decode).collect::<Option<String>>()?
-        }
+        Encoding::Latin1 => latin1::decode(bytes),
         Encoding::Date => {
             let bits = Input(bytes).number(3)?;
             format!("{:04}-{:02}-{:02}", bits >> 9, (bits >> 5) & 15, bits & 31)

@@ -101,8 +101,7 @@ fn alters_no_rows(text: &[u8]) -> bool {
     clauses.split(|token| *token == ",").all(|clause| {
         matches!(
             clause,
-            ["ADD", "INDEX" | "KEY" | "UNIQUE", ..]
-                | ["ADD", "FULLTEXT" | "SPATIAL", "INDEX" | "KEY", ..]
+            ["ADD", "INDEX" | "KEY" | "UNIQUE" | "FULLTEXT" | "SPATIAL", ..]
                 | ["ADD", "CONSTRAINT", _, "UNIQUE", ..]
                 | ["DROP" | "RENAME", "INDEX" | "KEY", ..]
                 | ["ALGORITHM" | "LOCK" | "COMMENT" | "AUTO_INCREMENT", _]
@@ -299,6 +298,7 @@ mod tests {
             ("alter table `t` add index `t_a_b_index`(`a`, `b`)", false),
             ("ALTER TABLE shop.t ADD UNIQUE (a), DROP KEY b, ALGORITHM=INPLACE, LOCK = NONE", false),
             ("ALTER TABLE t ADD CONSTRAINT u UNIQUE (a(9)), COMMENT 'a, b', AUTO_INCREMENT=7", false),
+            ("alter table `t` add fulltext `t_a_fulltext`(`a`)", false),
             ("ALTER IGNORE TABLE t ADD UNIQUE (a)", true),
             ("ALTER TABLE t ADD INDEX (a), DROP b", true),
             ("ALTER TABLE t ADD INDEX (a) /*!50100 , DROP b */", true),
