@@ -117,6 +117,7 @@ impl<W> Scheduler<W> {
         let rounds_ahead = state.waiting.len() / connections;
         let is_in_time = rounds_ahead == 0 || now + state.pace.quick() * (rounds_ahead as u32 + 1) <= deadline;
         let slow = state.pace.slow();
+        state.overload.note_arrival(self.active >= self.connections || !state.waiting.is_empty(), slow, now);
         let awaited = Ticket::first_until(now + slow + lane.unawaited)..;
         let has_more_than = |rounds: usize| state.waiting.range(awaited.clone()).nth(rounds * connections).is_some();
         if state.overload.admits(batch, slow, now, has_more_than) && is_in_time {

@@ -29,6 +29,8 @@ pub(super) struct Overload {
     departure_score: u32,
     /// How long the last of those readers has waited, during an overload.
     patience: Option<Duration>,
+    /// When a request has last found no free connection.
+    last_wait: Option<Instant>,
 }
 
 impl Overload {
@@ -44,6 +46,16 @@ impl Overload {
         if self.departure_score == DEPARTURE_SCORE_MAX {
             self.note_refusal(slow, now);
             self.patience = Some(patience);
+        }
+    }
+
+    /// Notes a new request. A mere burst also makes readers give up, and the next one must not find the short queue. So an overload
+    /// with such readers ends once nobody has had to wait for a while.
+    pub(super) fn note_arrival(&mut self, must_wait: bool, slow: Duration, now: Instant) {
+        if must_wait {
+            self.last_wait = Some(now);
+        } else if self.patience.is_some() && self.last_wait.is_some_and(|last| now - last > ONSET + slow) {
+            *self = Overload::default();
         }
     }
 
@@ -80,6 +92,29 @@ impl Overload {
         if self.refusals.is_some_and(|(_, last)| now - last > CALM + slow * 2) {
             self.refusals = None;
             self.patience = None;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_burst_finds_the_long_queue_if_nobody_has_waited_since_readers_gave_up() {
+        let slow = Duration::from_millis(250);
+        for keeps_waiting in [false, true] {
+            let start = Instant::now();
+            let at = |tenths: u64| start + Duration::from_millis(100 * tenths);
+            let mut overload = Overload::default();
+            for now in (0..10).map(at) {
+                overload.note_arrival(true, slow, now);
+                overload.note_departure(Duration::from_millis(600), slow, now);
+            }
+            for now in (10..20).map(at) {
+                overload.note_arrival(keeps_waiting, slow, now);
+            }
+            assert_eq!(overload.admits(at(20), slow, at(20), |_| true), !keeps_waiting);
         }
     }
 }
