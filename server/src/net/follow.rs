@@ -30,7 +30,7 @@ use larder_replication::handshake::{
 };
 use larder_replication::history::Ancestry;
 use larder_store::Defragmenter;
-use retry_delay::RetryDelay;
+use retry_delay::{DELAY_IF_REACHABLE, RetryDelay};
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
@@ -185,7 +185,11 @@ async fn follow(engine: &Arc<Engine>, mut upstream_changed: watch::Receiver<u64>
         }
         // This fails if the upstream has changed. The link state is then not this link's to set.
         let _ = engine.replication.set_link(goal.generation, LinkState::Connect);
-        let retry = retry_delay.after(&why, goal.generation, engine.cluster.is_on());
+        let mut retry = retry_delay.after(&why, goal.generation, engine.cluster.is_on());
+        if engine.cluster.awaits_successor(engine.clock.steady_ms()) {
+            // Clients are held until an attempt succeeds.
+            retry = retry.min(DELAY_IF_REACHABLE);
+        }
         // A newly promoted primary accepts replicas as soon as it has its lease, so this is no problem worth a
         // warning.
         let text = why.to_string();
@@ -260,6 +264,7 @@ async fn run_link(
         }
     }
     let next = next?;
+    engine.cluster.note_primary_serves();
     engine.replication.follows_valkey.store(handshake.is_valkey(), Relaxed);
     let (db, rest) = match next {
         HandshakeAction::FullResync { id, offset, ancestry, snapshot } => {

@@ -54,6 +54,7 @@ mod shared_links;
 mod start;
 mod status;
 mod steps;
+mod successors;
 mod tools;
 mod transfers;
 mod unequal_databases;

@@ -44,6 +44,7 @@ pub fn leave_cluster(engine: &Engine) {
     let was_primary = engine.cluster.view().is_primary;
     wait_for_replacement(engine);
     if was_primary && !engine.cluster.view().is_primary {
+        wait_for_successor(engine, until);
         wait_for_forwarders(engine, until);
     } else if engine.cluster.departure().is_some_and(|departure| departure.is_last_copy) {
         wait_for_stream_end(engine, until);
@@ -65,6 +66,13 @@ fn leave_in_sync_set(engine: &Engine, until: Instant) {
     let until = until.min(Instant::now() + WITHDRAWAL_MAX);
     engine.cluster.set_withdrawing();
     while Instant::now() < until && engine.cluster.withdrawal(&engine.cluster.view()).is_some() {
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// Waits until the successor serves. Before that, it redirects clients to this node.
+fn wait_for_successor(engine: &Engine, until: Instant) {
+    while Instant::now() < until && engine.cluster.awaits_successor(engine.clock.steady_ms()) {
         std::thread::sleep(POLL_INTERVAL);
     }
 }

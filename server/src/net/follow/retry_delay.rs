@@ -10,7 +10,7 @@ const DELAY: Duration = Duration::from_secs(1);
 const DELAY_IN_CLUSTER: Duration = Duration::from_millis(200);
 
 /// The delay if the primary is known to answer.
-const DELAY_IF_REACHABLE: Duration = Duration::from_millis(10);
+pub const DELAY_IF_REACHABLE: Duration = Duration::from_millis(10);
 
 /// The delays after a healthy link has closed, while they are shorter than the usual one.
 const AFTER_HEALTHY: Backoff = Backoff { first: Duration::from_millis(1), factor: 4.0, max: DELAY };

@@ -12,8 +12,8 @@ use std::time::Duration;
 /// Its answer is valid for as long.
 pub const ANSWER_MAX: Duration = Duration::from_secs(3);
 
-/// How long a successor may take to learn that it is the primary, after its predecessor has.
-const SUCCESSOR_LEARNS_MS: u64 = 50;
+/// How long a former primary waits for its successor to serve, before it redirects clients anyway.
+const SUCCESSOR_AWAITED_MAX_MS: u64 = 2000;
 
 /// Whether the node is stopping, and the leader's answer with its time on [`Cluster::now`].
 #[derive(Default)]
@@ -24,8 +24,8 @@ pub(super) struct DepartureState {
     departure: Mutex<Option<(Duration, StopImpact)>>,
     /// Whether the node is about to disconnect from its primary.
     is_withdrawing: AtomicBool,
-    /// Until when the successor may not know that it has this node's shard, in `Clock::steady_ms`.
-    successor_learns_until_ms: AtomicU64,
+    /// Until when the node waits for its successor to serve, in `Clock::steady_ms`.
+    successor_awaited_until_ms: AtomicU64,
 }
 
 impl Cluster {
@@ -80,12 +80,17 @@ impl Cluster {
 
     /// Notes that the node has handed its shard to a replica.
     pub fn set_handed_over(&self, steady_ms: u64) {
-        self.leaving.successor_learns_until_ms.store(steady_ms + SUCCESSOR_LEARNS_MS, Relaxed);
+        self.leaving.successor_awaited_until_ms.store(steady_ms + SUCCESSOR_AWAITED_MAX_MS, Relaxed);
+    }
+
+    /// Notes that a primary has accepted this node as its replica, which it does only while it serves.
+    pub fn note_primary_serves(&self) {
+        self.leaving.successor_awaited_until_ms.store(0, Relaxed);
     }
 
     /// Whether the successor may still redirect clients back to this node.
-    pub fn has_just_handed_over(&self, steady_ms: u64) -> bool {
-        steady_ms < self.leaving.successor_learns_until_ms.load(Relaxed)
+    pub fn awaits_successor(&self, steady_ms: u64) -> bool {
+        steady_ms < self.leaving.successor_awaited_until_ms.load(Relaxed)
     }
 
     /// Marks the node as stopping.

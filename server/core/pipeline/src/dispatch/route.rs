@@ -365,7 +365,7 @@ impl Call<'_> {
     fn has_just_left(&self, slot: u16, view: &ClusterView, session: &Session) -> bool {
         let cluster = &self.engine.cluster;
         let may_be_handed_over = view.is_in_own_shard(slot) && !session.is_forwarder();
-        cluster.is_frozen(slot) || may_be_handed_over && cluster.has_just_handed_over(self.engine.clock.steady_ms())
+        cluster.is_frozen(slot) || may_be_handed_over && cluster.awaits_successor(self.engine.clock.steady_ms())
     }
 
     /// Refuses a change of the functions before any primary has made it, if one could not.

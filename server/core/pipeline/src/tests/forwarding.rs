@@ -639,7 +639,7 @@ fn cluster_clients_are_redirected() {
 }
 
 #[test]
-fn a_former_primary_redirects_only_once_its_successor_can_know() {
+fn a_former_primary_redirects_only_once_its_successor_serves_or_its_wait_ends() {
     let mut client = client_with(Routing::Redirect);
     client.set_in_sync(2);
     let epoch = client.node.cluster.view().own_shard().expect("it has a shard").epoch;
@@ -647,9 +647,15 @@ fn a_former_primary_redirects_only_once_its_successor_can_know() {
     client.clock.stop_at(1000);
     client.node.cluster.set_handed_over(1000);
     client.check("GET foo", "-MOVED 12182 10.0.0.3:7003");
+    client.clock.stop_at(2999);
     client.check("GET b", "");
     assert!(matches!(client.ended, BatchEnd::Wait { wait: Wait::RetryAt(_), .. }));
-    client.clock.stop_at(1050);
+    client.clock.stop_at(3000);
+    client.check("GET b", "-MOVED 3300 10.0.0.2:7002");
+
+    client.node.cluster.set_handed_over(3000);
+    client.check("GET b", "");
+    client.node.cluster.note_primary_serves();
     client.check("GET b", "-MOVED 3300 10.0.0.2:7002");
 }
 
