@@ -60,6 +60,7 @@ pub(super) fn open_load(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, token: u64,
     load.token = Some(token);
     load.kind = kind;
     load.host = habits::pool_host(cx);
+    load.is_direct = !cx.session.is_forwarder();
     habits::count_nil(cx, key, rule, kind);
     cx.store.open_load(key, miss_rule(rule), load);
 }
@@ -158,7 +159,8 @@ fn count_if_outdated(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, value: &[u8], 
         return follows_outdated_fill(cx, key, rule) && parse_i64(value).is_none();
     };
     let has_missed = miss.has_load_of(id, now_ms);
-    if is_direct && !has_missed && miss.has_loads(now_ms) {
+    // Another node may send the read and the write of one client on different connections.
+    if !has_missed && miss.has_loads(now_ms) && (is_direct || miss.are_loads_direct(now_ms)) {
         rule.counts.pooled_fills.note(steady_ms);
     }
     let client = (is_paired || is_direct && !rule.counts.pooled_fills.is_recent(steady_ms)).then_some(id);

@@ -88,6 +88,8 @@ pub struct OpenLoad {
     pub client: u64,
     /// Identifies the client's host, unless its connection is known to serve a whole process.
     pub host: Option<u16>,
+    /// Whether the client is known to be connected to this node, and not through another.
+    pub is_direct: bool,
     /// Unix time in milliseconds.
     pub since_ms: u64,
     /// Its place in the order of leases and invalidations, if it has one.
@@ -107,6 +109,7 @@ impl OpenLoad {
         OpenLoad {
             client,
             host: None,
+            is_direct: false,
             since_ms,
             token: None,
             kind: NilKind::Load,
@@ -591,6 +594,11 @@ impl OpenMiss {
     /// Whether a write would answer a miss.
     pub fn has_loads(&self, now_ms: u64) -> bool {
         self.open_loads(now_ms).next().is_some()
+    }
+
+    /// Whether all open loads are [direct](OpenLoad::is_direct).
+    pub fn are_loads_direct(&self, now_ms: u64) -> bool {
+        self.open_loads(now_ms).all(|load| load.is_direct)
     }
 
     fn load_count(&self, now_ms: u64) -> u64 {

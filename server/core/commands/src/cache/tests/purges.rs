@@ -2,6 +2,7 @@
 
 use super::fills::{RULE, ttl_ms};
 use super::{RuleTest, waits};
+use larder_engine::session::{ForwardedClients, SessionKind};
 use larder_pipeline::testing::TestClient;
 
 const PURGES: [&str; 12] = [
@@ -129,6 +130,40 @@ fn the_connections_of_a_pool_prove_nothing() {
     test.client.check("GET hot:1", "$-1");
     other.call_all(&["DEL hot:1", "GET hot:1", "SET hot:1 old"]);
     other.check("EXISTS hot:1", ":0");
+}
+
+/// The connection of another node.
+fn connect_node(test: &RuleTest) -> TestClient {
+    let mut node = test.client.connect();
+    node.session.kind = SessionKind::Forwarder(ForwardedClients::default());
+    node
+}
+
+#[test]
+fn a_pool_over_several_nodes_keeps_the_value_that_it_loads_after_a_purge() {
+    let mut test = RuleTest::new(RULE);
+    let mut node = connect_node(&test);
+    test.client.check("GET hot:1", "$-1");
+    node.check("SET hot:1 old", "+OK");
+    node.check("DEL hot:1", ":1");
+    node.run("GET hot:1");
+    test.client.check("SET hot:1 new", "+OK");
+    test.client.check("GET hot:1", "$3 new");
+}
+
+#[test]
+fn a_forwarded_write_shows_a_pool_only_by_answering_a_direct_nil() {
+    for is_read_forwarded in [false, true] {
+        let mut test = RuleTest::new(RULE);
+        let mut reader = if is_read_forwarded { connect_node(&test) } else { test.client.connect() };
+        reader.run("GET hot:2");
+        connect_node(&test).check("SET hot:2 v", "+OK");
+        test.client.check("GET hot:1", "$-1");
+        let mut other = test.client.connect();
+        other.call_all(&["DEL hot:1", "GET hot:1", "SET hot:1 v"]);
+        // In a pool, that may be the value of the first load.
+        other.check("EXISTS hot:1", if is_read_forwarded { ":1" } else { ":0" });
+    }
 }
 
 #[test]
