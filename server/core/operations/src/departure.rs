@@ -72,7 +72,9 @@ fn leave_in_sync_set(engine: &Engine, until: Instant) {
 
 /// Waits until the successor serves. Before that, it redirects clients to this node.
 fn wait_for_successor(engine: &Engine, until: Instant) {
-    while Instant::now() < until && engine.cluster.awaits_successor(engine.clock.steady_ms()) {
+    // The new view is visible a moment before the hand-over is noted.
+    let is_awaited = || engine.cluster.is_between_leases() || engine.cluster.awaits_successor(engine.clock.steady_ms());
+    while Instant::now() < until && is_awaited() {
         std::thread::sleep(POLL_INTERVAL);
     }
 }
