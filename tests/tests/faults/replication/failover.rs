@@ -99,7 +99,7 @@ fn writes_wait_until_the_failover_is_aborted() {
         primary.check("FAILOVER", "ERR FAILOVER already in progress.");
         primary.check("REPLICAOF NO ONE", "ERR REPLICAOF not allowed while failing over.");
         primary.check("GET k", "before");
-        primary.check("GET soon", "nil");
+        wait_until("reads miss a key that has expired", || primary.text("GET soon") == "nil");
         primary.check("FAILOVER ABORT", "OK");
         writer.expect("OK");
         wait_until("it is over", || state(&mut primary) == "no-failover");
