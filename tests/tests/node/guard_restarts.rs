@@ -134,6 +134,10 @@ fn a_replica_that_is_restarted_as_a_primary_has_no_complete_guard() {
         replica.check(&format!("REPLICAOF 127.0.0.1 {}", primary.address().port()), "OK");
         wait_until("the replica has the guard", || replica.text("INFO replication").contains("master_link_status:up"));
         wait_until("it saves", || replica.text("SAVE") == "OK");
+        // The resync starts a rewrite. Until that ends, the base has none of the filters.
+        wait_until("its append-only files have the guard", || {
+            replica.info_number("aof_enabled") == 0 || replica.info_number("aof_base_size") > 16384
+        });
         end(replica, "TERM");
         primary.check("CACHE.GUARD ADD rows row:late", "1");
         let mut node = start(replica_home.folder(), flags);
