@@ -121,6 +121,7 @@ pub fn queue_requests(engine: &Engine) -> RequestQueue {
 }
 
 /// Runs the node's part in the cluster until the node stops. `links` runs on another thread, which this starts.
+/// `replaying` is dropped once the saved log has been replayed.
 ///
 /// # Errors
 ///
@@ -131,6 +132,7 @@ pub fn run(
     engine: &Arc<Engine>,
     mut options: BusOptions,
     requests: RequestQueue,
+    replaying: std::sync::mpsc::Sender<()>,
 ) -> Result<(), BusError> {
     let (events, queued_events) = channel(EVENTS_MAX);
     let own = peer_identity(&options.identity, &options.facts);
@@ -149,7 +151,7 @@ pub fn run(
         links.shutdown_background();
     });
     let thread = thread.map_err(BusError::Listen)?;
-    let result = runtime.block_on(participate(engine, options, keeper, queued_events, requests));
+    let result = runtime.block_on(participate(engine, options, keeper, queued_events, requests, replaying));
     drop(stop);
     let _ = thread.join();
     result
@@ -173,10 +175,12 @@ async fn participate(
     keeper: Arc<LeaseKeeper>,
     mut queued_events: Receiver<LinkEvent>,
     mut requests: RequestQueue,
+    replaying: std::sync::mpsc::Sender<()>,
 ) -> Result<(), BusError> {
     let mut bus = Bus::new(engine.clone(), options, keeper)?;
     // This replays the log. Any event may need a write, and on a full disk the topology would then stay unknown.
     bus.step_control()?;
+    drop(replaying);
     let mut ticks = tokio::time::interval(TICK);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     while !engine.is_stopping() {

@@ -15,7 +15,7 @@ use larder_pipeline::preload;
 use std::io;
 use std::net::TcpListener;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -23,6 +23,8 @@ use tokio::sync::{Notify, watch};
 
 /// The name of the threads on which runtimes resolve host names.
 const LOOKUP_THREAD: &str = "larder-lookup";
+
+const BUS_THREAD: &str = "larder-bus";
 
 /// What the threads of a node serve, and what stops them.
 pub(super) struct ThreadInputs {
@@ -43,9 +45,13 @@ pub(super) type ThreadResult = Result<(), BusError>;
 
 type ThreadBody = Box<dyn FnOnce(&Arc<Engine>) -> ThreadResult + Send>;
 
-/// The names and bodies of threads that have not started yet.
+/// Threads that have not started yet.
 #[derive(Default)]
-pub(super) struct ThreadPlan(Vec<(String, ThreadBody)>);
+pub(super) struct ThreadPlan {
+    threads: Vec<(String, ThreadBody)>,
+    /// Closes once the bus has replayed the cluster's log, or has failed.
+    log_replay: Option<mpsc::Receiver<()>>,
+}
 
 impl ThreadPlan {
     /// Prepares all threads except the one that loads the snapshot.
@@ -88,12 +94,17 @@ impl ThreadPlan {
     }
 
     pub(super) fn start(self, engine: &Arc<Engine>) -> Vec<JoinHandle<ThreadResult>> {
-        let start = |(name, run): (String, ThreadBody)| {
-            let engine = engine.clone();
+        let mut started = Vec::new();
+        for (name, run) in self.threads {
+            let (engine, is_bus) = (engine.clone(), name == BUS_THREAD);
             let thread = std::thread::Builder::new().name(name).spawn(move || run(&engine));
-            thread.expect("a thread can be started when the node starts")
-        };
-        self.0.into_iter().map(start).collect()
+            started.push(thread.expect("a thread can be started when the node starts"));
+            if is_bus && let Some(log_replay) = &self.log_replay {
+                // The log has the cluster's users, so the threads that serve clients start after its replay.
+                let _ = log_replay.recv();
+            }
+        }
+        started
     }
 
     /// Adds the threads that follow the primary and serve replicas, whose connections arrive as `handoffs`.
@@ -118,8 +129,10 @@ impl ThreadPlan {
         let requests = bus::queue_requests(engine);
         let links = PendingRuntime::new(LOOKUP_THREAD)?;
         let runtime = PendingRuntime::new(LOOKUP_THREAD)?;
-        self.add_fallible("larder-bus", move |engine| {
-            bus::run(runtime.take(), links.take(), engine, options, requests).inspect_err(|why| {
+        let (replaying, log_replay) = mpsc::channel();
+        self.log_replay = Some(log_replay);
+        self.add_fallible(BUS_THREAD, move |engine| {
+            bus::run(runtime.take(), links.take(), engine, options, requests, replaying).inspect_err(|why| {
                 tracing::error!("this node can no longer take part in its cluster: {why}");
                 engine.stop();
             })
@@ -163,7 +176,7 @@ impl ThreadPlan {
     }
 
     fn add_fallible(&mut self, name: &str, run: impl FnOnce(&Arc<Engine>) -> ThreadResult + Send + 'static) {
-        self.0.push((name.to_owned(), Box::new(run)));
+        self.threads.push((name.to_owned(), Box::new(run)));
     }
 
     fn add_with_runtime(

@@ -54,7 +54,12 @@ pub fn install(engine: &Engine, view: ClusterView) {
         engine.rules.set_cluster_rules(view.topology.rules());
         rules::apply(engine);
     }
+    let was_open = users::is_default_open(engine);
     users::apply_cluster_users(engine, before.topology.users(), view.topology.users());
+    if before.is_outdated && was_open && !users::is_default_open(engine) {
+        // The change is older than this process, so its clients should have needed a password.
+        users::disconnect_default(engine);
+    }
     engine.announce(NodeEvent::TopologyInstalled { before: &before, view: &view });
     let left = |slot: u16| before.is_in_own_shard(slot) && !view.is_in_own_shard(slot);
     if !(0..slot::SLOTS).any(left) {

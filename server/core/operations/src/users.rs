@@ -191,6 +191,18 @@ pub fn apply_cluster_users(engine: &Engine, before: &BTreeMap<String, String>, a
     }
 }
 
+/// Whether clients are logged in as `default` without a password.
+pub fn is_default_open(engine: &Engine) -> bool {
+    let default = engine.users.default_user();
+    default.is_on && default.needs_no_password
+}
+
+/// Closes the connections of the user `default`.
+pub fn disconnect_default(engine: &Engine) {
+    let default = engine.users.default_user();
+    close_connections_of(engine, &UsersByName::from([(default.name.clone(), default)]), 0);
+}
+
 /// The `user` lines that `CONFIG REWRITE` writes. Lines whose users have not changed stay as they are. The user
 /// `default` has one only if it differs from what `requirepass` says.
 ///

@@ -52,6 +52,44 @@ fn a_user_is_the_same_on_all_nodes() {
 }
 
 #[test]
+fn a_restarted_node_has_the_users_for_its_first_client() {
+    let _permit = side_by_side();
+    let mut cluster = Cluster::start(3, &[("--cluster-replicas", "0")]);
+    cluster.client(0).check_all(&["ACL SETUSER alice on >pw +@all", "ACL SETUSER default resetpass >secret"], "OK");
+    // A node's log shows a change as committed once another follows. The next test covers the last one.
+    let mut admin = cluster.client(0);
+    admin.check_all(&["AUTH secret", "ACL SETUSER last on nopass"], "OK");
+    cluster.wait_until("all have the users", |cluster| {
+        (0..3).all(|node| cluster.client(node).text("AUTH last x") == "OK")
+    });
+    for node in 0..3 {
+        cluster.kill(node);
+        cluster.run(node);
+        let mut client = cluster.client(node);
+        client.check_matches("PING", "NOAUTH *");
+        client.check("AUTH alice pw", "OK");
+    }
+}
+
+#[test]
+fn a_restarted_node_disconnects_the_clients_that_came_before_it_knew_of_a_password() {
+    let _permit = side_by_side();
+    let mut cluster = Cluster::start(3, &[("--cluster-replicas", "0")]);
+    cluster.kill(2);
+    let mut admin = cluster.client(0);
+    admin.check("ACL SETUSER default resetpass >secret", "OK");
+    (0..2).for_each(|node| cluster.pause(node));
+    cluster.run(2);
+    let mut early = cluster.client(2);
+    early.check("PING", "PONG");
+    (0..2).for_each(|node| cluster.resume(node));
+    early.expect_closed();
+    cluster.client(2).check_matches("PING", "NOAUTH *");
+    // As in Redis, a client that came before the change stays logged in.
+    admin.check("PING", "PONG");
+}
+
+#[test]
 fn replicas_follow_without_a_user() {
     let _permit = side_by_side();
     let mut cluster = Cluster::start(3, &[("--cluster-replicas", "2")]);
