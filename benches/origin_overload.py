@@ -10,6 +10,7 @@ two minutes. The exit status is 1 if a goal is missed. benches/README.md explain
 import argparse
 import contextlib
 import json
+import math
 import os
 import pwd
 import resource
@@ -117,8 +118,8 @@ class Read:
     error: str | None
 
 
-def offer_reads(port: int, rate: float, seconds: float) -> list[Read]:
-    """Reads new keys in an open loop. Each waiting read has its own connection, since replies stay in order."""
+def offer_reads(port: int, rate: float, seconds: float, patience: float) -> list[Read]:
+    """Reads new keys in an open loop. Each waiting read has its own connection, and closes it after `patience`."""
     count = max(1, round(rate * seconds))
     reads: list[Read] = []
     idle: list[Connection] = []
@@ -130,6 +131,14 @@ def offer_reads(port: int, rate: float, seconds: float) -> list[Read]:
             now = time.monotonic() - start
             if now > seconds + DRAIN_SECONDS:
                 raise BenchmarkError(f"{count - len(reads)} of {count} reads got no reply")
+            # The selector has them in the order of their requests.
+            if oldest := next(iter(waiting.get_map().values()), None):
+                connection, id = oldest.data
+                if now > id / rate + patience:
+                    reads.append(Read(id / rate, now, "gave up"))
+                    waiting.unregister(connection)
+                    connection.close()
+                    continue
             due = sent / rate if sent < count else now + 1
             if now >= due:
                 connection = idle.pop() if idle else stack.enter_context(contextlib.closing(Connection(port)))
@@ -137,7 +146,7 @@ def offer_reads(port: int, rate: float, seconds: float) -> list[Read]:
                 waiting.register(connection, selectors.EVENT_READ, (connection, sent))
                 sent += 1
                 continue
-            for ready, _ in waiting.select(due - now):
+            for ready, _ in waiting.select(min(due - now, SAMPLE_SECONDS)):
                 connection, id = ready.data
                 error = None
                 try:
@@ -174,7 +183,7 @@ def measure_load(options: argparse.Namespace, database: Database, load: float) -
         is_over = threading.Event()
         peak = stack.enter_context(ThreadPoolExecutor(1)).submit(sample_peak, database, is_over)
         stack.callback(is_over.set)
-        reads = offer_reads(node.port, load * capacity, options.seconds)
+        reads = offer_reads(node.port, load * capacity, options.seconds, options.client_timeout)
     answered = [read for read in reads if read.error is None]
     failed = [read for read in reads if read.error is not None]
     if answered and not peak.result():
@@ -242,6 +251,7 @@ def main() -> None:
     parser.add_argument("--loads", nargs="+", type=float, default=LOADS, help="multiples of the capacity")
     parser.add_argument("--query-seconds", type=float, default=0.5, help="how long each query sleeps")
     parser.add_argument("--seconds", type=float, default=12, help="of each load; should be far above the 3 s timeout")
+    parser.add_argument("--client-timeout", type=float, default=math.inf, help="seconds until a client disconnects")
     parser.add_argument("--json", action="store_true")
     options = parser.parse_args()
     if not 0.1 <= options.query_seconds <= 2.5:
@@ -250,6 +260,8 @@ def main() -> None:
         parser.error("--loads must be from 0.1 to 10")
     if not 1 <= options.seconds <= 600:
         parser.error("--seconds must be from 1 to 600")
+    if not options.client_timeout > options.query_seconds:
+        parser.error("--client-timeout must be above --query-seconds")
     if not os.access(options.larder, os.X_OK):
         parser.error(f"{options.larder} is no program: build it with `cargo build --release`")
     # Each waiting read takes a file descriptor.
