@@ -4,6 +4,7 @@
 //! Tests of a database that is not installed are ignored, unless `CI` is set.
 #![cfg(unix)]
 
+mod abandoned_loads;
 mod changes;
 mod cluster;
 mod dashboard;
@@ -26,6 +27,8 @@ pub mod web_server;
 pub use larder_tests::WAIT_MAX;
 use larder_tests::cluster::{Cluster, ClusterClient};
 use larder_tests::{Node, TestClient, wait_long};
+use std::io::{BufRead, BufReader, Write};
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 pub fn start(origins: &str) -> Node {
@@ -75,6 +78,22 @@ pub fn send_all(client: &mut TestClient, commands: impl IntoIterator<Item = impl
         format!("*{}\r\n{}", words.len(), words.concat())
     };
     client.send_raw(commands.into_iter().map(|command| encode(command.as_ref())).collect::<String>());
+}
+
+/// Sends each request on a connection of its own, which it closes after a short wait without a reply.
+fn give_up(address: SocketAddr, requests: &[&str]) {
+    let mut streams = Vec::new();
+    for request in requests {
+        let mut stream = BufReader::new(larder_tests::http::connect(address));
+        // The first reply, which is an error in memcached's protocol, shows that the wait has begun.
+        stream.get_mut().write_all(format!("PING\r\n{request}\r\n").as_bytes()).unwrap();
+        stream.read_line(&mut String::new()).unwrap();
+        streams.push(stream);
+    }
+    for stream in &mut streams {
+        stream.get_ref().set_read_timeout(Some(Duration::from_millis(200))).unwrap();
+        stream.read_line(&mut String::new()).expect_err("the request waits");
+    }
 }
 
 /// Expects a named error, a count for it, and nothing in the cache.

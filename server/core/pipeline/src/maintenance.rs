@@ -48,6 +48,9 @@ pub fn disconnect(engine: &Engine, mut session: Session) {
     }
     transactions::reset(engine, &mut session);
     release_leases(engine, &session);
+    for load in session.joined_loads.iter().flat_map(|joined| joined.by_key.values()) {
+        load.note_departure();
+    }
     tracking::stop(engine, &session.client);
     session.leave_pubsub(engine);
     if session.client.is_relay.load(Relaxed) {

@@ -8,12 +8,11 @@ use larder_base::hash::ProcessHasher;
 use larder_engine::Engine;
 use larder_engine::clients::Client;
 use larder_engine::session::Awaited;
-use larder_origin::{LoadError, Loaded, Source};
+use larder_origin::{LoadError, Loaded, Readers, Source};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 /// The number of loads from which on ended ones are not kept.
 const KEPT_MAX: usize = 20_000;
@@ -28,6 +27,7 @@ pub struct OriginLoad {
     pub tags: Vec<String>,
     /// See [`LoadRequest::read_tags`](larder_origin::LoadRequest::read_tags).
     pub read_tags: Arc<OnceLock<Vec<String>>>,
+    pub readers: Arc<Readers>,
     pub started_ms: u64,
     /// How long it may take.
     pub lease_ms: u64,
@@ -67,8 +67,8 @@ impl Awaited for OriginLoad {
         self.result().is_none()
     }
 
-    fn note_departure(&self, now_ms: u64) {
-        self.source.note_departure(Duration::from_millis(now_ms.saturating_sub(self.started_ms)));
+    fn note_departure(&self) {
+        self.readers.leave();
     }
 }
 

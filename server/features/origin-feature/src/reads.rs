@@ -127,6 +127,13 @@ pub fn get_many(
     if let Some(at) = failed.or_else(|| answers.iter().rposition(|answer| matches!(answer, Some(Err(_)))))
         && let Some(Err(reason)) = answers.swap_remove(at)
     {
+        if failed.is_none() && will_poll(cx) {
+            for answer in answers {
+                if let Some(Err(NoAnswer::Pending(load, _))) = answer {
+                    load.readers.expect_poll();
+                }
+            }
+        }
         return wait_or_fail(cx, reason);
     }
     cx.reply.array(keys.len());
@@ -296,6 +303,11 @@ fn refusal_of_replica(cx: &Ctx<'_>, key: Key<'_>) -> ErrorReply {
     moved.unwrap_or(ErrorReply::text("ORIGIN replica: the key is not cached, and only the primary loads it"))
 }
 
+/// Whether the read comes from another node, which asks again for as long as its client waits.
+fn will_poll(cx: &Ctx<'_>) -> bool {
+    cx.session.is_forwarder() && !cx.session.in_transaction()
+}
+
 fn wait_or_fail(cx: &mut Ctx<'_>, reason: NoAnswer) -> Outcome {
     match reason {
         NoAnswer::Failed(error) => {
@@ -307,7 +319,10 @@ fn wait_or_fail(cx: &mut Ctx<'_>, reason: NoAnswer) -> Outcome {
             "ORIGIN loading: transactions and scripts cannot wait for a load; read the key beforehand",
         )),
         // A connection between nodes must not wait. After this error, the other node asks again.
-        NoAnswer::Pending(..) if !cx.session.is_of_client() => {
+        NoAnswer::Pending(load, _) if !cx.session.is_of_client() => {
+            if will_poll(cx) {
+                load.readers.expect_poll();
+            }
             Err(ErrorReply::text("TRYAGAIN The key is being loaded from its origin"))
         }
         NoAnswer::Pending(load, until_ms) => {

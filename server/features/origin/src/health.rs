@@ -16,11 +16,11 @@
 use crate::error::FailureKind;
 use crate::source::SourceId;
 use larder_base::hash::ProcessHasher;
-use std::collections::{HashMap, HashSet};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How many failed keys of a source are remembered, and for how long after their next probe is due.
+/// How many failed or cancelled keys of a source are remembered, and for how long after the next probe of a failed one is due.
 const FAILED_KEYS_MAX: usize = 1024;
 const FAILED_KEY_TIME: Duration = Duration::from_secs(60);
 /// The longest `Retry-After` that suspends loads.
@@ -130,6 +130,8 @@ struct Streak {
     evidence: u32,
     /// The batch of the last new key that failed, and how many of its keys have.
     batch: Option<(Instant, u32)>,
+    /// The requests that were cancelled for lack of readers. They are no failures.
+    cancels: u32,
     probes: Probes,
 }
 
@@ -144,6 +146,8 @@ struct SourceHealth {
     answers: u64,
     streak: Streak,
     failed_keys: HashMap<u64, FailedKey, ProcessHasher>,
+    /// The keys whose last request was cancelled, the oldest first.
+    cancelled_keys: VecDeque<u64>,
     held_until: Option<Instant>,
 }
 
@@ -285,6 +289,27 @@ impl Health {
             && key.is_none_or(|key| key.failures < attempt.terms.failures_max)
     }
 
+    /// Whether a running request without readers may be cancelled.
+    ///
+    /// A key's second request runs to its end, or impatient clients would never get a slow key. So do those of a source that
+    /// has stopped answering, since its breaker learns only from their results.
+    pub(crate) fn may_cancel(&self, attempt: &Attempt) -> bool {
+        self.sources.get(&attempt.source).is_none_or(|source| {
+            source.streak.failures == 0
+                && source.streak.cancels < attempt.terms.evidence_needed()
+                && !source.cancelled_keys.contains(&attempt.key)
+        })
+    }
+
+    pub(crate) fn record_cancel(&mut self, attempt: &Attempt) {
+        let source = self.sources.entry(attempt.source).or_default();
+        source.streak.cancels += 1;
+        if source.cancelled_keys.len() == FAILED_KEYS_MAX {
+            source.cancelled_keys.pop_front();
+        }
+        source.cancelled_keys.push_back(attempt.key);
+    }
+
     /// Records how a request has ended, after its retries.
     pub(crate) fn record(&mut self, attempt: &Attempt, failure: Option<FailureKind>, now: Instant) {
         let is_poor_probe = self.is_poor_probe(attempt, now);
@@ -294,6 +319,7 @@ impl Health {
             source.answers += 1;
             source.streak = Streak::default();
             source.failed_keys.remove(&attempt.key);
+            source.cancelled_keys.retain(|key| *key != attempt.key);
             self.connection_failures = 0;
             self.failing_sources.clear();
             return;
@@ -383,6 +409,28 @@ mod tests {
             assert_eq!(test.batch(0, 5000..5010, None), 10);
             assert!(!test.health.is_suspended(SourceId(0), test.now));
         }
+    }
+
+    #[test]
+    fn cancellations_spare_a_repeated_key_and_a_silent_source() {
+        let mut test = Test::new();
+        let cancel = |test: &mut Test, keys: Range<u64>| {
+            let mut cancelled = 0;
+            for key in keys {
+                let attempt = test.attempt(0, key);
+                if test.health.may_cancel(&attempt) {
+                    test.health.record_cancel(&attempt);
+                    cancelled += 1;
+                }
+            }
+            cancelled
+        };
+        assert_eq!(cancel(&mut test, 0..100), 10);
+        assert_eq!(test.each(0, 0..1, None), 1);
+        assert_eq!(cancel(&mut test, 1..10), 0);
+        assert_eq!(cancel(&mut test, 0..1), 1);
+        assert_eq!(test.each(0, 200..201, Some(Timeout)), 1);
+        assert_eq!(cancel(&mut test, 300..310), 0);
     }
 
     #[test]

@@ -23,6 +23,7 @@ mod origins;
 mod pattern;
 mod pattern_index;
 mod places;
+mod readers;
 mod scheduler;
 mod source;
 mod source_index;
@@ -45,6 +46,7 @@ pub use load::{LoadRequest, Loaded, Value};
 pub use origin::Origin;
 pub use origin::audit_loads::{AuditLoads, AuditedKey};
 pub use origins::Origins;
+pub use readers::Readers;
 pub use source::{Source, TAGS_MAX};
 #[cfg(feature = "fuzzing")]
 pub use sql::fuzzing;

@@ -5,6 +5,7 @@ use crate::error::{FailureKind, LoadError};
 use crate::health::BreakerTerms;
 use crate::host::Host;
 use crate::origin::Backend;
+use crate::readers::Readers;
 use crate::scheduler::has_room_in_queue;
 use crate::source::Source;
 use larder_rules::{Rule, RulePolicy};
@@ -45,6 +46,7 @@ pub struct LoadRequest {
     pub old_value: Option<Vec<u8>>,
     /// The tags for what the load reads besides the key's own rows. They are known before its value is read.
     pub read_tags: Arc<OnceLock<Vec<String>>>,
+    pub readers: Arc<Readers>,
     pub(crate) deadline: Instant,
     time_limit: Duration,
     /// The part of that time which is left after the rule's `lease-wait`.
@@ -78,6 +80,7 @@ impl LoadRequest {
             token,
             old_value: None,
             read_tags: Arc::default(),
+            readers: Arc::new(Readers::new(now)),
             deadline: now + time_limit,
             time_limit,
             unawaited: time_limit.saturating_sub(policy.lease_wait.unwrap_or(time_limit)),
@@ -126,6 +129,9 @@ impl LoadRequest {
                 if loaded.value.is_none() {
                     self.source.count(|counts| &counts.absent);
                 }
+            }
+            Err(error) if error.kind == FailureKind::Busy && self.readers.close() => {
+                self.source.count(|counts| &counts.abandoned);
             }
             Err(error) => self.report(error),
         }

@@ -1,5 +1,6 @@
 //! An origin, and the requests to it: limits, timeouts and retries. [`Health`] and [`Scheduler`] make the decisions.
 
+mod abandonment;
 pub(crate) mod audit_loads;
 
 use crate::capture::Capture;
@@ -8,6 +9,7 @@ use crate::health::{Attempt, BreakerTerms, Health, Hold, Suspension};
 use crate::http::HttpOrigin;
 use crate::load::LoadRequest;
 use crate::places::Places;
+use crate::readers;
 use crate::scheduler::{Lane, Scheduler, Ticket};
 use crate::source::{Source, SourceId};
 use crate::stats::{LoadCounts, OriginStats};
@@ -95,9 +97,10 @@ struct Turn<'a> {
 }
 
 impl Turn<'_> {
-    /// Tells the scheduler how long the request has taken, and whether its deadline has ended it.
+    /// Tells the scheduler how long the request has taken, and whether it has ended without an answer.
     fn record(&self, was_cut: bool) {
-        self.origin.admission.lock().scheduler.record(&self.lane, self.granted.elapsed(), was_cut);
+        let now = Instant::now();
+        self.origin.admission.lock().scheduler.record(&self.lane, now - self.granted, was_cut, now);
     }
 }
 
@@ -282,20 +285,29 @@ impl Origin {
         let deadline = load.deadline;
         let key = loads.iter().fold(0u64, |sum, load| sum.wrapping_add(self.key_hasher.hash_one(&load.key)));
         let attempt = Attempt { source: load.source.id, key, batch: load.batch, terms: load.breaker_terms };
-        let admitted = timeout_at(deadline, self.admit(load, loads.len() as u64, &attempt)).await;
+        let admitted = timeout_at(deadline, self.admit(loads, &attempt)).await;
         let turn = admitted.map_err(|_| FailureKind::Busy)??;
         let left = deadline.saturating_duration_since(Instant::now());
         if left.is_zero() {
             return Err(FailureKind::Busy.into());
         }
-        let may_retry = || self.admission.lock().health.may_retry(&attempt, Instant::now());
+        let may_retry =
+            || !readers::are_all_gone(loads) && self.admission.lock().health.may_retry(&attempt, Instant::now());
         let mut retries = 0;
         let (result, hold) = loop {
             load.source.count(|counts| &counts.requests);
             let sent = Instant::now();
-            let result = timeout_at(deadline, send()).await;
+            let result = tokio::select! {
+                biased;
+                result = timeout_at(deadline, send()) => Some(result),
+                () = turn.until_cancelled(loads, &attempt) => None,
+            };
             let now = Instant::now();
             load.source.counts().into_iter().for_each(|counts| counts.record_time(now - sent));
+            let Some(result) = result else {
+                turn.record(true);
+                return Err(FailureKind::Busy.into());
+            };
             if !result.as_ref().is_ok_and(Result::is_err) {
                 turn.record(result.is_err());
             }
@@ -332,7 +344,9 @@ impl Origin {
     }
 
     /// Waits for a connection and for the rate limit.
-    async fn admit(&self, load: &LoadRequest, keys: u64, attempt: &Attempt) -> Result<Turn<'_>, LoadError> {
+    async fn admit(&self, loads: &[LoadRequest], attempt: &Attempt) -> Result<Turn<'_>, LoadError> {
+        let load = &loads[0];
+        let keys = loads.len() as u64;
         let suspended = |why: Suspension| LoadError::new(FailureKind::BreakerOpen, why.text());
         let check = || self.admission.lock().health.check(attempt, Instant::now()).map_err(suspended);
         check()?;
@@ -342,9 +356,18 @@ impl Origin {
         let _queued = QueuedKeys { source: &load.source, count: keys };
         let (waker, granted) = oneshot::channel();
         let mut turn = self.enter_lane(load, attempt, waker);
-        granted.await.map_err(|_| FailureKind::Busy)?;
+        tokio::select! {
+            biased;
+            result = granted => result.map_err(|_| FailureKind::Busy)?,
+            () = turn.until_dropped(loads) => return Err(FailureKind::Busy.into()),
+        }
         turn.granted = Instant::now();
-        while let Err(wait_ms) = check().map(|()| self.admit_rate())? {
+        loop {
+            if readers::close_all(loads) {
+                return Err(FailureKind::Busy.into());
+            }
+            check()?;
+            let Err(wait_ms) = self.admit_rate() else { break };
             sleep(Duration::from_millis(wait_ms)).await;
         }
         self.admission.lock().health.begin(attempt, Instant::now()).map_err(suspended)?;
@@ -368,10 +391,6 @@ impl Origin {
         let ticket = admission.scheduler.enter(&lane, load.concurrency, load.deadline, load.batch, waker, now);
         admission.dispatch();
         Turn { origin: self, lane, ticket, granted: now }
-    }
-
-    pub(crate) fn note_departure(&self, source: SourceId, patience: Duration) {
-        self.admission.lock().scheduler.note_departure(source, patience, Instant::now());
     }
 
     /// The error is the time to wait, in milliseconds.

@@ -12,6 +12,7 @@ mod pace;
 
 use crate::source::SourceId;
 use larder_base::hash::ProcessHasher;
+pub(crate) use overload::Departure;
 use overload::Overload;
 use pace::Pace;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -57,6 +58,21 @@ struct LaneState<W> {
 }
 
 impl<W> LaneState<W> {
+    fn new(concurrency: Option<usize>) -> LaneState<W> {
+        LaneState {
+            active: HashSet::default(),
+            concurrency,
+            waiting: BTreeMap::new(),
+            pace: Pace::default(),
+            overload: Overload::default(),
+        }
+    }
+
+    /// The most connections that the lane can use, of those of its origin.
+    fn connections(&self, of_origin: usize) -> usize {
+        of_origin.min(self.concurrency.unwrap_or(usize::MAX)).max(1)
+    }
+
     /// Drops the wakers of the requests that not even the quickest answer would reach in time.
     fn refuse_late(&mut self, now: Instant) {
         let first = Ticket::first_until(now + self.pace.quick());
@@ -65,6 +81,12 @@ impl<W> LaneState<W> {
             self.overload.note_refusal(self.pace.slow(), now);
         }
     }
+}
+
+/// Whether a request can end by its deadline, if `ahead` requests get one of the connections before it.
+fn is_in_time(ticket: Ticket, ahead: usize, connections: usize, pace: &Pace, now: Instant) -> bool {
+    let rounds_ahead = ahead / connections;
+    rounds_ahead == 0 || now + pace.quick() * (rounds_ahead as u32 + 1) <= ticket.deadline
 }
 
 /// Decides which request gets the next connection. `W` is what wakes a request.
@@ -101,21 +123,13 @@ impl<W> Scheduler<W> {
         waker: W,
         now: Instant,
     ) -> Ticket {
-        let empty = || LaneState {
-            active: HashSet::default(),
-            concurrency,
-            waiting: BTreeMap::new(),
-            pace: Pace::default(),
-            overload: Overload::default(),
-        };
-        let state = self.lanes.entry(lane.clone()).or_insert_with(empty);
+        let state = self.lanes.entry(lane.clone()).or_insert_with(|| LaneState::new(concurrency));
         self.last_ticket += 1;
         let ticket = Ticket { deadline, number: self.last_ticket };
         state.concurrency = concurrency;
         state.refuse_late(now);
-        let connections = self.connections.min(concurrency.unwrap_or(usize::MAX)).max(1);
-        let rounds_ahead = state.waiting.len() / connections;
-        let is_in_time = rounds_ahead == 0 || now + state.pace.quick() * (rounds_ahead as u32 + 1) <= deadline;
+        let connections = state.connections(self.connections);
+        let is_in_time = is_in_time(ticket, state.waiting.len(), connections, &state.pace, now);
         let slow = state.pace.slow();
         state.overload.note_arrival(self.active >= self.connections || !state.waiting.is_empty(), slow, now);
         let awaited = Ticket::first_until(now + slow + lane.unawaited)..;
@@ -129,19 +143,38 @@ impl<W> Scheduler<W> {
     }
 
     /// Notes for how long a request has had its connection, and whether its deadline has ended that.
-    pub(crate) fn record(&mut self, lane: &Lane, time: Duration, was_cut: bool) {
-        if let Some(state) = self.lanes.get_mut(lane) {
-            state.pace.record(time, was_cut);
+    pub(crate) fn record(&mut self, lane: &Lane, time: Duration, was_cut: bool, now: Instant) {
+        let Some(state) = self.lanes.get_mut(lane) else { return };
+        state.pace.record(time, was_cut);
+        let connections = state.connections(self.connections);
+        if !state.pace.has_just_settled(connections) {
+            return;
+        }
+        // The first requests of a lane have entered it without a known pace.
+        let mut ahead = 0;
+        state.waiting.retain(|ticket, _| {
+            let stays = is_in_time(*ticket, ahead, connections, &state.pace, now);
+            ahead += usize::from(stays);
+            stays
+        });
+    }
+
+    pub(crate) fn note_departure(&mut self, lane: &Lane, departure: Departure, now: Instant) {
+        if let Some(state) = self.lanes.get_mut(lane).filter(|state| !state.waiting.is_empty()) {
+            state.overload.note_departure(departure, state.pace.slow(), now);
         }
     }
 
-    /// Notes that a reader has given up after waiting for `patience`.
-    pub(crate) fn note_departure(&mut self, source: SourceId, patience: Duration, now: Instant) {
-        for (lane, state) in &mut self.lanes {
-            if lane.source == source && !state.waiting.is_empty() {
-                state.overload.note_departure(patience, state.pace.slow(), now);
-            }
-        }
+    /// Takes a request out of its lane, if it waits there. With its waker, it can [`Scheduler::resume`].
+    pub(crate) fn set_aside(&mut self, lane: &Lane, ticket: Ticket) -> Option<W> {
+        let waker = self.lanes.get_mut(lane)?.waiting.remove(&ticket)?;
+        self.leave(lane, ticket);
+        Some(waker)
+    }
+
+    /// Gives a request its former place. It has been admitted before, so an overload does not refuse it.
+    pub(crate) fn resume(&mut self, lane: &Lane, concurrency: Option<usize>, ticket: Ticket, waker: W) {
+        self.lanes.entry(lane.clone()).or_insert_with(|| LaneState::new(concurrency)).waiting.insert(ticket, waker);
     }
 
     /// Removes a request, whether it waits, has a connection or was refused.
@@ -175,7 +208,8 @@ impl<W> Scheduler<W> {
         let lane = candidates.min_by_key(|(active, oldest, _)| (*active, *oldest))?.2.clone();
         let state = self.lanes.get_mut(&lane)?;
         let newest = *state.waiting.last_key_value()?.0;
-        let ticket = match state.waiting.range(Ticket::first_until(now + state.pace.slow() + lane.unawaited)..).next() {
+        let unawaited = lane.unawaited.max(state.overload.unawaited());
+        let ticket = match state.waiting.range(Ticket::first_until(now + state.pace.slow() + unawaited)..).next() {
             Some((in_time, _)) if !is_failing(lane.source) => *in_time,
             _ => newest,
         };
@@ -302,14 +336,27 @@ mod tests {
         assert_eq!(Vec::from_iter(std::iter::from_fn(|| scheduler.grant(1, |_| false, at(800)))), [600, 700, 0]);
     }
 
-    /// A minute of evenly spread commands to eight connections.
+    #[test]
+    fn a_request_that_was_set_aside_gets_its_place_back() {
+        let mut scheduler = Scheduler::new(8);
+        let lane = lane(0, "a");
+        let [first, second, _] = [1, 2, 3].map(|id| scheduler.enter(&lane, None, *START + TIMEOUT, *START, id, *START));
+        assert_eq!([first, second].map(|ticket| scheduler.set_aside(&lane, ticket)), [Some(1), Some(2)]);
+        scheduler.resume(&lane, None, second, 2);
+        assert_eq!(Vec::from_iter(std::iter::from_fn(|| scheduler.grant(1, |_| false, *START))), [2, 3]);
+        assert_eq!(scheduler.set_aside(&lane, second), None);
+        assert_eq!(scheduler.active, 2);
+    }
+
+    /// Evenly spread commands to eight connections.
     #[derive(Clone, Copy, Debug)]
     struct Traffic {
+        duration_ms: u32,
         query_ms: u32,
         /// In times the capacity.
         load: f64,
         /// From this time on, the load is 0.9.
-        until_ms: u64,
+        until_ms: u32,
         keys_per_command: usize,
         client_timeout: Duration,
         /// One in so many clients closes its connection at that timeout. The others just stop waiting.
@@ -317,6 +364,7 @@ mod tests {
     }
 
     const STEADY: Traffic = Traffic {
+        duration_ms: 60_000,
         query_ms: 250,
         load: 3.0,
         until_ms: 60_000,
@@ -338,20 +386,24 @@ mod tests {
         let mut answers_by_command: Vec<usize> = Vec::new();
         let mut refused_early = 0;
         let mut due = 0.0;
-        for ms in (0..60_000).step_by(5) {
-            let now = *START + Duration::from_millis(ms);
+        for ms in (0..traffic.duration_ms).step_by(5) {
+            let now = *START + Duration::from_millis(ms.into());
             let has_ended = |(at, since): &mut (usize, Instant)| now >= requests[*at].0.deadline.min(*since + query);
             for (at, since) in running.extract_if(.., has_ended) {
                 let ticket = requests[at].0;
                 let is_awaited = now + TIMEOUT <= ticket.deadline + traffic.client_timeout;
                 answers_by_command[at / traffic.keys_per_command] += usize::from(now - since >= query && is_awaited);
-                scheduler.record(&lane, now - since, now - since < query);
+                scheduler.record(&lane, now - since, now - since < query, now);
                 scheduler.leave(&lane, ticket);
             }
-            for at in waiting.iter().chain(running.iter().map(|(at, _)| at)) {
-                let is_timeout = now + TIMEOUT == requests[*at].0.deadline + traffic.client_timeout;
+            for at in Vec::from_iter(waiting.iter().copied().chain(running.iter().map(|(at, _)| *at))) {
+                let is_timeout = now + TIMEOUT == requests[at].0.deadline + traffic.client_timeout;
                 if is_timeout && (at + 1).is_multiple_of(traffic.closing_one_in) {
-                    scheduler.note_departure(lane.source, traffic.client_timeout, now);
+                    let batch = *START + Duration::from_nanos((at / traffic.keys_per_command) as u64);
+                    let patience = traffic.client_timeout;
+                    scheduler.note_departure(&lane, Departure { batch, patience, time_left: TIMEOUT - patience }, now);
+                    scheduler.set_aside(&lane, requests[at].0);
+                    waiting.retain(|other| *other != at);
                 }
             }
             while (requests.len() as f64) < due {
@@ -374,7 +426,8 @@ mod tests {
             }
         }
         let answered: usize = answers_by_command.iter().filter(|count| **count == traffic.keys_per_command).sum();
-        (answered as f64 / (60_000.0 * per_ms), f64::from(refused_early) / requests.len() as f64)
+        let capacity = f64::from(traffic.duration_ms) * per_ms;
+        (answered as f64 / capacity, f64::from(refused_early) / requests.len() as f64)
     }
 
     #[test]
@@ -411,6 +464,24 @@ mod tests {
             let (answered, _) = simulate(traffic);
             assert!(answered > 0.85, "{traffic:?}: {answered}");
         }
+    }
+
+    #[test]
+    fn clients_that_give_up_are_answered_from_the_start_of_an_overload() {
+        for (query_ms, load, timeout_ms) in [(50, 5.0, 200), (50, 2.0, 200), (20, 10.0, 100), (100, 5.0, 500)] {
+            let client_timeout = Duration::from_millis(timeout_ms);
+            let traffic = Traffic { duration_ms: 2500, query_ms, load, client_timeout, closing_one_in: 1, ..STEADY };
+            let (answered, _) = simulate(traffic);
+            assert!(answered > 0.85, "{traffic:?}: {answered}");
+        }
+    }
+
+    #[test]
+    fn a_burst_beyond_the_timeout_loses_only_its_excess_and_early() {
+        // 1,800 requests at once, of which 480 fit.
+        let (answered, refused) =
+            simulate(Traffic { duration_ms: 3000, query_ms: 50, load: 2250.0, until_ms: 5, ..STEADY });
+        assert!(answered > 0.95 && refused > 0.55, "{answered}, {refused}");
     }
 
     #[test]

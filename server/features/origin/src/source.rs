@@ -112,11 +112,6 @@ impl Source {
         self.count(|counts| &counts.invalid_keys);
     }
 
-    /// Notes that a reader has closed its connection, this long after the start of the load that it waited for.
-    pub fn note_departure(&self, patience: Duration) {
-        self.origin.note_departure(self.id, patience);
-    }
-
     /// Its own counts, and those of its origin.
     pub(crate) fn counts(&self) -> [&LoadCounts; 2] {
         [&self.own_counts, &self.origin.counts.of_loads]

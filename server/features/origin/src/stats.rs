@@ -34,6 +34,7 @@ pub(crate) struct LoadCounts {
     pub(crate) invalid_keys: AtomicU64,
     pub(crate) requests: AtomicU64,
     pub(crate) retries: AtomicU64,
+    pub(crate) abandoned: AtomicU64,
     pub(crate) read_set_queries: AtomicU64,
     pub(crate) wide_loads: AtomicU64,
     pub(crate) pending: AtomicU64,
@@ -241,6 +242,7 @@ impl OriginStats {
                     sum(|it| &it.read_set_queries),
                 ),
                 ("wide_loads", "Loads that could not record their rows of a table.", sum(|it| &it.wide_loads)),
+                ("abandoned", "Loads that were dropped or cancelled for lack of readers.", sum(|it| &it.abandoned)),
             ],
             gauges: vec![
                 ("pending", "Keys being loaded from the origin, or queued.", sum(|it| &it.pending)),

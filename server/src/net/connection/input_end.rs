@@ -66,9 +66,6 @@ impl Connection {
             }
             has_ended_wait = forwarding.end_input();
         }
-        if has_given_up && let Some(load) = self.session.joined_loads.as_ref().and_then(|it| it.awaited.as_ref()) {
-            load.note_departure(engine.clock.steady_ms());
-        }
         let blocked = self.session.pending.blocked();
         let next_action = if has_given_up {
             NextAction::Close

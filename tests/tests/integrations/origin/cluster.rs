@@ -20,7 +20,7 @@ END $$;
 CREATE TRIGGER notify_larder AFTER INSERT OR UPDATE OR DELETE ON products FOR EACH ROW EXECUTE FUNCTION notify_larder();
 ";
 
-fn start(replicas: &str, origins: &str) -> Cluster {
+pub fn start(replicas: &str, origins: &str) -> Cluster {
     let flags = [
         ("--cluster-replicas", replicas),
         ("--origins", origins),

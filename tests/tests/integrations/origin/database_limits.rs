@@ -1,7 +1,7 @@
 //! The limits of an origin, as its database sees them. `benches/origin_overload.py` measures the answers in overload.
 
 use crate::origin::sql::{NAME, origins, rule, shop};
-use crate::origin::{WAIT_MAX, check_failure, start, stat, wait_for_reply};
+use crate::origin::{WAIT_MAX, check_failure, give_up, start, stat, wait_for_reply, wait_for_stat};
 use larder_tests::database::{Database, DatabaseKind, DatabaseSession, PASSWORD};
 use larder_tests::{FaultProxy, wait_long};
 use std::time::{Duration, Instant};
@@ -37,6 +37,44 @@ fn check_abandoned_queries(shop: &Database, query: &str) {
     wait_long(WAIT_MAX / 4, "all queries have ended", || {
         (stat(&mut node, "pending") == 0 && running(shop.product, &mut admin) == 0, node.text("INFO origins"))
     });
+}
+
+/// The time limit is a minute.
+fn check_departed_readers(shop: &Database, query: &str) {
+    let mut node = start(&origins(shop, "", &[rule("slow", query, "")]));
+    let mut admin = shop.connect();
+    let mut reader = node.connect();
+    reader.send("GET slow:0");
+    wait_long(WAIT_MAX, "the first query runs", || (running(shop.product, &mut admin) == 1, node.log()));
+    give_up(node.address(), &["MGET slow:0 slow:1 slow:2"]);
+    wait_long(WAIT_MAX / 4, "only the query with a reader runs", || {
+        (stat(&mut node, "pending") == 1 && running(shop.product, &mut admin) == 1, node.text("INFO origins"))
+    });
+    assert_eq!(stat(&mut node, "requests"), 3);
+    node.check("CLIENT KILL TYPE normal", "1");
+    wait_long(WAIT_MAX / 4, "no query runs", || (running(shop.product, &mut admin) == 0, node.log()));
+}
+
+/// One key of the bulk query keeps its reader at first.
+fn check_departed_readers_of_bulk(shop: &Database) {
+    let bulk = "bulk = 'SELECT id, name FROM products, pg_sleep(3600) WHERE id IN ({id})'";
+    let rules = [rule("p", NAME, bulk), rule("slow", "SELECT 1 FROM pg_sleep(3600)", "")];
+    let mut node = start(&origins(shop, "", &rules));
+    let mut admin = shop.connect();
+    let mut first = node.connect();
+    let id = first.int("CLIENT ID");
+    first.send("MGET p:1 p:2");
+    wait_long(WAIT_MAX, "the bulk query runs", || (running(shop.product, &mut admin) == 1, node.log()));
+    let mut second = node.connect();
+    second.send("GET p:2");
+    wait_for_reply(&mut node, "CACHE.STATS p:", r#"*"waits", 3,*"#);
+    node.check(&format!("CLIENT KILL ID {id}"), "1");
+    // This shows that the time for a cancellation has passed.
+    give_up(node.address(), &["GET slow:1"]);
+    wait_for_stat(&mut node, "abandoned", 1);
+    assert_eq!(stat(&mut node, "pending"), 2);
+    drop(second);
+    wait_long(WAIT_MAX / 4, "no query runs", || (running(shop.product, &mut admin) == 0, node.log()));
 }
 
 /// Each edit of an origin's settings, name or URL replaces its pool, while the queries of the old one go on.
@@ -210,6 +248,8 @@ const LONG: &str = "concat('v', repeat('x', CASE WHEN {id:int} = 2 THEN 67108864
 fn postgres() {
     let shop = shop(DatabaseKind::Postgres);
     check_abandoned_queries(&shop, "SELECT 1 FROM pg_sleep(3600)");
+    check_departed_readers(&shop, "SELECT 1 FROM pg_sleep(3600)");
+    check_departed_readers_of_bulk(&shop);
     check_reloads(&shop, "SELECT 1 FROM pg_sleep(1)");
     check_lowered_limit(&shop);
     check_shutdown(&shop, "SELECT 1 FROM pg_sleep(3600)");
@@ -227,6 +267,7 @@ fn mariadb() {
     let shop = shop(DatabaseKind::MariaDb);
     shop.execute("CREATE PROCEDURE slow(n INT) SELECT SLEEP(3600)");
     check_abandoned_queries(&shop, "CALL slow({id:int})");
+    check_departed_readers(&shop, "CALL slow({id:int})");
     check_reloads(&shop, "SELECT SLEEP(1) + 1");
     check_shutdown(&shop, "CALL slow({id:int})");
     check_procedure_that_outlasts_its_cancel(&shop);

@@ -3,6 +3,7 @@
 use crate::origin::web_server::WebServer;
 use crate::origin::{WAIT_MAX, check_failure, send_all, stat, wait_for_reply, wait_for_stat};
 use larder_tests::{Node, free_address, wait_long};
+use std::collections::VecDeque;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
@@ -123,6 +124,8 @@ fn connections_queue_and_rate_are_limited() {
 fn reads_fail_fast_while_clients_keep_giving_up() {
     let (web, mut node) = WebServer::with_node(&["connections = 1", "timeout = '10m'"]);
     web.hold();
+    // A load leaves the queue with its last reader, so several must wait at a time.
+    let mut readers = VecDeque::new();
     let mut key = 0;
     wait_long(WAIT_MAX, "a read is refused", || {
         key += 1;
@@ -130,7 +133,10 @@ fn reads_fail_fast_while_clients_keep_giving_up() {
         reader.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
         write!(reader, "GET p:{key}\r\n").unwrap();
         let mut reply = [0; 12];
-        (reader.read_exact(&mut reply).is_ok() && reply == *b"-ORIGIN busy", format!("{key} reads"))
+        let is_refused = reader.read_exact(&mut reply).is_ok() && reply == *b"-ORIGIN busy";
+        readers.push_front(reader);
+        readers.truncate(3);
+        (is_refused, format!("{key} reads"))
     });
     web.release();
     wait_for_reply(&mut node, "GET p:0", "/0");

@@ -68,8 +68,8 @@ pub trait Awaited: Any + Send + Sync {
     /// Whether the command must go on waiting at this time in `Clock::steady_ms`.
     fn is_pending(&self, now_ms: u64) -> bool;
 
-    /// Notes that a client has given up its wait for a load, at this time in `Clock::steady_ms`.
-    fn note_departure(&self, _now_ms: u64) {}
+    /// Notes that a connection which has joined this load is closed.
+    fn note_departure(&self) {}
 }
 
 impl dyn Awaited {

@@ -24,7 +24,7 @@ pub fn finish_load(
 ) {
     let polled_ms = if load.is_polled.load(Relaxed) { POLLED_KEEP_MS } else { 0 };
     let keep_ms = match &result {
-        _ if !crate::in_flight::is_current(cx.engine, load) => 0,
+        _ if !crate::in_flight::is_current(cx.engine, load) || load.readers.is_closed() => 0,
         // The origin has not been asked, so the key needs no rest.
         Err(error) if error.kind == FailureKind::BreakerOpen => polled_ms,
         Err(error) => {

@@ -85,14 +85,17 @@ fn current(cx: &mut Ctx<'_>, key: Key<'_>) -> Option<Arc<OriginLoad>> {
 /// `None` if the origin cannot have the key.
 type StartResult = Result<Option<Arc<OriginLoad>>, LoadError>;
 
-/// The current load of a key, or a new one.
+/// The current load of a key, or a new one. The caller becomes one of its [readers](larder_origin::Readers).
 pub(super) fn join(
     cx: &mut Ctx<'_>,
     key: Key<'_>,
     source: &Arc<Source>,
     requests: &mut Vec<LoadRequest>,
 ) -> StartResult {
-    current(cx, key).map_or_else(|| start(cx, key, source, requests), |load| Ok(Some(load)))
+    match current(cx, key) {
+        Some(load) if load.readers.join() => Ok(Some(load)),
+        _ => start(cx, key, source, requests),
+    }
 }
 
 /// Begins a load. An earlier one of the key becomes outdated.
@@ -115,6 +118,7 @@ pub(super) fn start(
         token: request.token,
         tags,
         read_tags: request.read_tags.clone(),
+        readers: request.readers.clone(),
         started_ms: cx.engine.clock.steady_ms(),
         lease_ms: request.time_limit().as_millis() as u64 + TIMEOUT_MARGIN_MS,
         is_polled: false.into(),

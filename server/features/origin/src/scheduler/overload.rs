@@ -19,16 +19,28 @@ const DELAY: Duration = Duration::from_millis(100);
 const DEPARTURE_WEIGHT: u32 = 5;
 const DEPARTURE_SCORE_MAX: u32 = 4 * DEPARTURE_WEIGHT;
 
+/// The readers of a request have given up.
+#[derive(Clone, Copy)]
+pub(crate) struct Departure {
+    /// Equal for the requests of one command, which count once.
+    pub(crate) batch: Instant,
+    /// How long the readers have waited.
+    pub(crate) patience: Duration,
+    /// How long before the request's deadline they have left.
+    pub(crate) time_left: Duration,
+}
+
 #[derive(Default)]
 pub(super) struct Overload {
     /// The first and the last refusal.
     refusals: Option<(Instant, Instant)>,
     /// The last batch, and whether it was admitted.
     batch: Option<(Instant, bool)>,
-    /// Rises by [`DEPARTURE_WEIGHT`] with each reader that gives up, and falls by one with each batch.
+    /// Rises by [`DEPARTURE_WEIGHT`] with each batch whose readers give up, and falls by one with each new batch.
     departure_score: u32,
-    /// How long the last of those readers has waited, during an overload.
-    patience: Option<Duration>,
+    departed_batch: Option<Instant>,
+    /// The last departure, while there are many.
+    typical_departure: Option<Departure>,
     /// When a request has last found no free connection.
     last_wait: Option<Instant>,
 }
@@ -40,13 +52,20 @@ impl Overload {
         self.refusals = Some((self.refusals.map_or(now, |(first, _)| first), now));
     }
 
-    /// Notes a reader that has given up after waiting for `patience`.
-    pub(super) fn note_departure(&mut self, patience: Duration, slow: Duration, now: Instant) {
+    pub(super) fn note_departure(&mut self, departure: Departure, slow: Duration, now: Instant) {
+        if self.departed_batch.replace(departure.batch) == Some(departure.batch) {
+            return;
+        }
         self.departure_score = DEPARTURE_SCORE_MAX.min(self.departure_score + DEPARTURE_WEIGHT);
         if self.departure_score == DEPARTURE_SCORE_MAX {
             self.note_refusal(slow, now);
-            self.patience = Some(patience);
+            self.typical_departure = Some(departure);
         }
+    }
+
+    /// How long before a request's deadline its readers will probably give up.
+    pub(super) fn unawaited(&self) -> Duration {
+        self.typical_departure.map_or(Duration::ZERO, |departure| departure.time_left)
     }
 
     /// Notes a new request. A mere burst also makes readers give up, and the next one must not find the short queue. So an overload
@@ -54,7 +73,7 @@ impl Overload {
     pub(super) fn note_arrival(&mut self, must_wait: bool, slow: Duration, now: Instant) {
         if must_wait {
             self.last_wait = Some(now);
-        } else if self.patience.is_some() && self.last_wait.is_some_and(|last| now - last > ONSET + slow) {
+        } else if self.typical_departure.is_some() && self.last_wait.is_some_and(|last| now - last > ONSET + slow) {
             *self = Overload::default();
         }
     }
@@ -77,7 +96,7 @@ impl Overload {
         let is_lasting = self.refusals.is_some_and(|(first, last)| last - first >= ONSET);
         let rounds_in = |time: Duration| (time.as_micros() / slow.as_micros().max(1)) as usize;
         let mut rounds = ROUNDS.max(rounds_in(DELAY));
-        if let Some(patience) = self.patience {
+        if let Some(Departure { patience, .. }) = self.typical_departure {
             // `slow` is zero if no request has ended in all the time that readers have waited.
             let awaited_rounds = if slow.is_zero() { 0 } else { rounds_in(patience.saturating_sub(slow)) };
             rounds = rounds.min(awaited_rounds.max(1));
@@ -91,7 +110,7 @@ impl Overload {
     fn end_if_calm(&mut self, slow: Duration, now: Instant) {
         if self.refusals.is_some_and(|(_, last)| now - last > CALM + slow * 2) {
             self.refusals = None;
-            self.patience = None;
+            self.typical_departure = None;
         }
     }
 }
@@ -109,7 +128,8 @@ mod tests {
             let mut overload = Overload::default();
             for now in (0..10).map(at) {
                 overload.note_arrival(true, slow, now);
-                overload.note_departure(Duration::from_millis(600), slow, now);
+                let departure = Departure { batch: now, patience: Duration::from_millis(600), time_left: slow };
+                overload.note_departure(departure, slow, now);
             }
             for now in (10..20).map(at) {
                 overload.note_arrival(keeps_waiting, slow, now);
