@@ -9,6 +9,8 @@ mod read;
 mod stats;
 mod store;
 
+pub use read::asks_loader;
+
 use super::cache::{self, ExpirySpec};
 use super::expiry::has_passed;
 use super::*;

@@ -6,7 +6,7 @@
 
 use crate::HasOrigins;
 use crate::reads;
-use larder_commands::table;
+use larder_commands::{memcached, table};
 use larder_engine::Engine;
 use larder_engine::cluster::CachedView;
 use larder_engine::command_info::CommandInfo;
@@ -34,14 +34,15 @@ pub fn load_ahead(
     let (flags, context) = (info.row.flags, context_of(engine, session));
     let call = Call { engine, words, places: &[], context };
     let is_permitted = call.is_permitted(info, session);
-    if !(info.is_key_only || info.is_named_query()) || flags.contains(Flags::BLOCKING) || !is_permitted {
+    let reads_through = flags.contains(Flags::READS_THROUGH) || memcached::asks_loader(info.row, words);
+    if !(info.is_key_only || reads_through) || flags.contains(Flags::BLOCKING) || !is_permitted {
         return false;
     }
     let keys = call.accessed_keys(info, session.db);
     keys.iter().all(|key| {
         let Some(source) = engine.origins().source_of(session.db, key) else { return true };
         let key = engine.store.key(key);
-        if !flags.contains(Flags::READS_THROUGH) {
+        if !reads_through {
             return !info.is_write();
         }
         let has_joined = session.joined_loads.as_ref().is_some_and(|joined| joined.by_key.contains_key(key.bytes));

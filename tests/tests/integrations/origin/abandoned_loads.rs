@@ -28,7 +28,7 @@ fn queued_loads_are_dropped_unless_somebody_else_wants_them() {
     let wanted = "MGET p:first p:pipelined p:refreshed p:scripted";
     let pipeline = "HGET p:3 a\r\n*2\r\n$3\r\nGET\r\n$3\r\np:4";
     give_up(node.address(), &["GET p:1", "MGET p:1 p:2 p:2", pipeline, wanted]);
-    give_up(memcached, &["get p:5", "gets p:6"]);
+    give_up(memcached, &["get p:5 p:6"]);
     wait_for_stat(&mut node, "pending", 4);
     web.release();
     patient.expect("/first");

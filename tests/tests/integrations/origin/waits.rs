@@ -201,9 +201,14 @@ fn memcached_clients_read_through() {
     let _node =
         Node::start_with(&[("--origins", &web.origins(&[])), ("--memcached-port", &address.port().to_string())]);
     let mut stream = larder_tests::http::connect(address);
-    stream.write_all(b"get p:1 p:2\r\n").unwrap();
-    let expected = "VALUE p:1 0 2\r\n/1\r\nVALUE p:2 0 2\r\n/2\r\nEND\r\n";
+    web.hold();
+    stream.write_all(b"get p:1 p:2\r\nmg p:3 v\r\n").unwrap();
+    // The keys of a `get` load together.
+    web.wait_for_requests(2);
+    web.release();
+    let expected = "VALUE p:1 0 2\r\n/1\r\nVALUE p:2 0 2\r\n/2\r\nEND\r\nEN\r\n";
     assert_eq!(std::io::read_to_string(stream.take(expected.len() as u64)).unwrap(), expected);
+    assert_eq!(web.requests(), 2);
 }
 
 #[test]

@@ -4,6 +4,7 @@ use super::meta_flags::{MetaFlags, push_number, push_ttl};
 use super::*;
 use crate::string;
 use larder_operations::key_events;
+use larder_request::words::RequestWords;
 use larder_store::{MissReader, ValueRef};
 
 pub const GET: Command = Command {
@@ -57,6 +58,13 @@ fn get(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         (b"me", flags) => describe(cx, key, flags),
         _ => Err(ErrorReply::Syntax),
     }
+}
+
+/// Whether a request is a `get` or `gets` of a memcached client. Only those ask the loader for a missing key.
+pub fn asks_loader(row: &Command, words: RequestWords<'_>) -> bool {
+    row.group == CommandGroup::Memcached
+        && row.flags.contains(Flags::TAKES_LEASE)
+        && matches!(words.get(2), b"get" | b"gets")
 }
 
 fn get_and_touch(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
