@@ -19,7 +19,7 @@ use larder_engine::row::KeyOperation;
 use larder_engine::session::{Session, SessionKind, WriteCause};
 use larder_engine::{Engine, key_watchers};
 use larder_operations::tracking;
-use larder_origin::{Change, Host, ListenerEvent, LoadError, LoadRequest, Loaded, Origin, Source};
+use larder_origin::{Change, Host, ListenerEvent, LoadError, LoadRequest, Loaded, Origin, Preload, Source};
 use larder_pipeline::blocking::serve_blocked;
 use larder_pipeline::dispatch::Call;
 use larder_pipeline::dispatch::admission::Caller;
@@ -421,18 +421,19 @@ impl Host for OriginHost {
         self.engine.accounts().with(&origin.name, |account| std::mem::take(&mut account.listed_keys))
     }
 
-    fn begin_preload(&self, source: &Arc<Source>, keys: &[Vec<u8>]) -> Vec<LoadRequest> {
-        let (engine, mut requests) = (&*self.engine, Vec::new());
+    fn begin_preload(&self, source: &Arc<Source>, keys: &[Vec<u8>]) -> Preload {
+        let engine = &*self.engine;
+        let mut preload = Preload::default();
         // An earlier pattern may match some of them.
         let is_own =
             |key: &&Vec<u8>| engine.origins().source_of(source.db, key).is_some_and(|it| Arc::ptr_eq(&it, source));
         self.batch(source.db, false, |session| {
             let context = context_of(engine, session);
             for key in keys.iter().filter(is_own).map(|key| engine.store.key(key)).filter(|key| serves(engine, *key)) {
-                with_key(engine, session, context, key, |cx| reads::preload(cx, key, source, &mut requests));
+                with_key(engine, session, context, key, |cx| reads::preload(cx, key, source, &mut preload));
             }
         });
-        requests
+        preload
     }
 
     fn tick(&self) -> bool {

@@ -52,6 +52,11 @@ impl FailureKind {
         matches!(self, FailureKind::Unreachable | FailureKind::Disconnected | FailureKind::Unavailable)
     }
 
+    /// Whether the origin has not got the request, and may take it later.
+    pub fn is_postponement(self) -> bool {
+        matches!(self, FailureKind::Busy | FailureKind::BreakerOpen | FailureKind::Unreachable)
+    }
+
     /// Whether it concerns the whole origin, whichever key was requested.
     pub(crate) fn is_of_connection(self) -> bool {
         matches!(self, FailureKind::Unreachable | FailureKind::Tls | FailureKind::Login)

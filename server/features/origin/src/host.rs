@@ -183,6 +183,14 @@ impl Origin {
     }
 }
 
+/// The loads that the node has begun for some keys.
+#[derive(Default)]
+pub struct Preload {
+    pub requests: Vec<LoadRequest>,
+    /// The keys that the origin cannot take at the moment.
+    pub postponed: Vec<Vec<u8>>,
+}
+
 /// The node, as the thread of the origins sees it.
 pub trait Host {
     /// Takes the result of a load.
@@ -194,7 +202,7 @@ pub trait Host {
     /// Takes the keys of an origin that were in the list of a warm start, with their databases.
     fn take_listed_keys(&self, origin: &Origin) -> Vec<(usize, Vec<u8>)>;
     /// Begins loads for those keys that the node serves and lacks. The caller runs them.
-    fn begin_preload(&self, source: &Arc<Source>, keys: &[Vec<u8>]) -> Vec<LoadRequest>;
+    fn begin_preload(&self, source: &Arc<Source>, keys: &[Vec<u8>]) -> Preload;
     /// Does periodic work. Returns whether the node keeps running.
     fn tick(&self) -> bool;
 }

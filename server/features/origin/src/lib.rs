@@ -40,7 +40,7 @@ pub use check::{CheckResult, check};
 pub use config::{KeyPrefix, OriginFileError};
 pub use error::{FailureKind, LoadError};
 pub use feed::{CaptureReport, DependentReport, FeedBatch, LogPlace, LogSpan};
-pub use host::{Change, FeedPosition, Host, ListenerEvent, tag_of_origin};
+pub use host::{Change, FeedPosition, Host, ListenerEvent, Preload, tag_of_origin};
 pub use larder_capture::{Equality, Exemption, ReadSetQuery};
 pub use load::{LoadRequest, Loaded, Value};
 pub use origin::Origin;

@@ -9,6 +9,7 @@ use crate::readers::Readers;
 use crate::scheduler::has_room_in_queue;
 use crate::source::Source;
 use larder_rules::{Rule, RulePolicy};
+use parking_lot::Mutex;
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
@@ -57,6 +58,8 @@ pub struct LoadRequest {
     /// The rule's `origin-concurrency`.
     pub(crate) concurrency: Option<usize>,
     pub(crate) breaker_terms: BreakerTerms,
+    /// Gets the key if its failure [is a postponement](FailureKind::is_postponement).
+    pub(crate) postponed: Option<Arc<Mutex<Vec<Vec<u8>>>>>,
 }
 
 impl LoadRequest {
@@ -88,6 +91,7 @@ impl LoadRequest {
             rule_prefix: Arc::from(&*rule.prefix),
             concurrency: policy.origin_concurrency,
             breaker_terms: policy.circuit_breaker.map_or(origin.limits.breaker, of_rule),
+            postponed: None,
         };
         if has_room_in_queue(own, origin.limits.pending_max.saturating_sub(all), origin.is_shared()) {
             return Ok(request);
@@ -134,6 +138,11 @@ impl LoadRequest {
                 self.source.count(|counts| &counts.abandoned);
             }
             Err(error) => self.report(error),
+        }
+        if let Some(postponed) = &self.postponed
+            && result.as_ref().is_err_and(|error| error.kind.is_postponement())
+        {
+            postponed.lock().push(self.key.to_vec());
         }
         host.finish(&self, result);
     }

@@ -151,6 +151,27 @@ fn check_lowered_limit(shop: &Database) {
     });
 }
 
+/// A reader fills the queue. The table `gates` says which queries may end.
+fn check_postponed_preloading(shop: &Database) {
+    shop.execute("CREATE TABLE gates (name TEXT)");
+    shop.execute(
+        "CREATE FUNCTION pass(gate TEXT) RETURNS INT LANGUAGE plpgsql AS $$ BEGIN
+         WHILE NOT EXISTS (SELECT FROM gates WHERE name = gate) LOOP PERFORM pg_sleep(0.02); END LOOP; RETURN 1; END $$",
+    );
+    let warm_query = "warm-query = \"SELECT id FROM products WHERE pass('list') = 1\"";
+    let rules = [rule("p", "SELECT name FROM products WHERE id = {id:int} AND pass('row') = 1", warm_query)];
+    let mut node = start(&origins(shop, "queue = 1", &rules));
+    let mut reader = node.connect();
+    reader.send("GET p:3");
+    wait_for_stat(&mut node, "pending", 1);
+    shop.execute("INSERT INTO gates VALUES ('list')");
+    wait_long(WAIT_MAX, "preloading is refused", || (stat(&mut node, "errors_busy") >= 2, node.log()));
+    assert_eq!(stat(&mut node, "warm_done"), 0);
+    shop.execute("INSERT INTO gates VALUES ('row')");
+    wait_for_stat(&mut node, "warm_done", 3);
+    wait_for_reply(&mut node, "EXISTS p:1 p:2 p:3", "3");
+}
+
 fn check_query_that_catches_its_cancel(shop: &Database) {
     shop.execute(
         "CREATE TABLE released (at INT); CREATE FUNCTION stubborn() RETURNS INT LANGUAGE plpgsql AS $$ BEGIN
@@ -252,6 +273,7 @@ fn postgres() {
     check_departed_readers_of_bulk(&shop);
     check_reloads(&shop, "SELECT 1 FROM pg_sleep(1)");
     check_lowered_limit(&shop);
+    check_postponed_preloading(&shop);
     check_shutdown(&shop, "SELECT 1 FROM pg_sleep(3600)");
     check_query_that_catches_its_cancel(&shop);
     check_silent_failover(&shop, "pg_sleep(0.2) IS NOT NULL");

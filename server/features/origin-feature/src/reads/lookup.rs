@@ -4,6 +4,7 @@ use super::*;
 use crate::host::TTL_IN_DOUBT;
 use crate::in_flight;
 use larder_engine::session::JoinedLoads;
+use larder_origin::Preload;
 use larder_rules::{Rule, StatedTimes};
 use std::time::Duration;
 
@@ -171,9 +172,15 @@ pub fn load_ahead(cx: &mut Ctx<'_>, key: Key<'_>, source: &Arc<Source>, requests
 }
 
 /// Begins the load of a key that has no fresh value.
-pub fn preload(cx: &mut Ctx<'_>, key: Key<'_>, source: &Arc<Source>, requests: &mut Vec<LoadRequest>) {
-    if matches!(look_up(cx, key, source).state, EntryState::Missing(_)) {
-        // If the queue is full, clients need the origin more. It counts the refusal.
-        let _ = join(cx, key, source, requests);
+pub fn preload(cx: &mut Ctx<'_>, key: Key<'_>, source: &Arc<Source>, preload: &mut Preload) {
+    if !matches!(look_up(cx, key, source).state, EntryState::Missing(_)) {
+        return;
+    }
+    let failure = match join(cx, key, source, &mut preload.requests) {
+        Ok(load) => load.and_then(|load| Some(load.result()?.as_ref().err()?.kind)),
+        Err(error) => Some(error.kind),
+    };
+    if failure.is_some_and(FailureKind::is_postponement) {
+        preload.postponed.push(key.bytes.to_vec());
     }
 }

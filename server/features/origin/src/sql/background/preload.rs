@@ -3,7 +3,7 @@
 
 use super::TaskContext;
 use crate::error::{FailureKind, LoadError};
-use crate::host::TICK;
+use crate::host::{Preload, TICK};
 use crate::load::{BULK_MAX, spawn_loads};
 use crate::origin::with_jitter;
 use crate::places::Places;
@@ -11,6 +11,7 @@ use crate::source::Source;
 use crate::sql::driver::Statement;
 use crate::sql::pool::Pool;
 use crate::sql::rows::Row;
+use parking_lot::Mutex;
 use std::collections::HashSet;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -23,6 +24,8 @@ const WARM_TIMEOUT: Duration = Duration::from_secs(300);
 const WARM_BYTES_MAX: usize = 256 << 20;
 const ROW_BYTES_MAX: usize = 16 << 20;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+/// The longest pause before keys are tried again.
+const POSTPONEMENT: Duration = Duration::from_millis(500);
 /// After this many refusals, preloading no longer waits for the listener.
 const LISTENER_REFUSALS_MAX: u32 = 3;
 
@@ -94,13 +97,16 @@ async fn run_warm_query(context: &TaskContext, source: &Arc<Source>, query: &str
 
 /// Loads keys with half of the connections at most.
 async fn load_keys(context: &TaskContext, source: &Arc<Source>, keys: &[Vec<u8>]) {
-    let (host, origin, prefix) = (&context.host, &source.origin, source.prefix());
+    let (origin, prefix) = (&source.origin, source.prefix());
     origin.counts.warm_keys.fetch_add(keys.len() as u64, Relaxed);
     let step = if source.bulk.is_some() { BULK_MAX } else { origin.limits.connections.div_ceil(2) };
     let (mut done, mut reported) = (0, Instant::now());
     for chunk in keys.chunks(step.min(origin.limits.pending_max.div_ceil(2) as usize)) {
-        wait_until_ready(context, source).await;
-        futures_util::future::join_all(spawn_loads(host, host.begin_preload(source, chunk))).await;
+        let mut postponed = try_to_load(context, source, chunk).await;
+        while !postponed.is_empty() {
+            sleep(with_jitter(POSTPONEMENT)).await;
+            postponed = try_to_load(context, source, &postponed).await;
+        }
         tokio::task::yield_now().await;
         done += chunk.len();
         origin.counts.warm_done.fetch_add(chunk.len() as u64, Relaxed);
@@ -109,6 +115,18 @@ async fn load_keys(context: &TaskContext, source: &Arc<Source>, keys: &[Vec<u8>]
             tracing::info!(prefix, "preloading from the origin: {done} of {} keys", keys.len());
         }
     }
+}
+
+/// Returns the keys that have to wait, since the origin is overloaded or down.
+async fn try_to_load(context: &TaskContext, source: &Arc<Source>, keys: &[Vec<u8>]) -> Vec<Vec<u8>> {
+    wait_until_ready(context, source).await;
+    let Preload { mut requests, postponed } = context.host.begin_preload(source, keys);
+    let postponed = Arc::new(Mutex::new(postponed));
+    for request in &mut requests {
+        request.postponed = Some(postponed.clone());
+    }
+    futures_util::future::join_all(spawn_loads(&context.host, requests)).await;
+    std::mem::take(&mut *postponed.lock())
 }
 
 /// Runs a warm query on a connection of its own. Its columns are the parts of keys.
