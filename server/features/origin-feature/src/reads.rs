@@ -128,9 +128,12 @@ pub fn get_many(
         && let Some(Err(reason)) = answers.swap_remove(at)
     {
         if failed.is_none() && will_poll(cx) {
-            for answer in answers {
-                if let Some(Err(NoAnswer::Pending(load, _))) = answer {
-                    load.readers.expect_poll();
+            let now_ms = cx.engine.clock.steady_ms();
+            for answer in answers.into_iter().flatten() {
+                match answer {
+                    Err(NoAnswer::Pending(load, _)) => load.readers.expect_poll(),
+                    Ok(Answer::Loaded(load)) => load.keep_for_poll(now_ms),
+                    _ => {}
                 }
             }
         }

@@ -57,6 +57,20 @@ fn all_nodes_share_one_load_and_a_slot_move_costs_one_more_at_most() {
     clients.iter_mut().for_each(|client| client.check_matches("GET p:bad", "ORIGIN status: *"));
 }
 
+/// The rate limit lets the last keys load long after the first.
+#[test]
+fn a_forwarded_mget_of_unstored_values_loads_each_key_once() {
+    let (_permit, web) = (TestPermit::acquire(TestLoad::Waiting), WebServer::start());
+    let cluster = start("0", &web.origins(&["load-rate = '4/s'"]));
+    let mut client = cluster.client((cluster.primary_of("p:{a}") + 1) % 3);
+    web.respond(200, &["cache-control: no-store"], "v");
+    let keys: String = (0..10).map(|id| format!(" p:{{a}}{id}")).collect();
+    client.check(&format!("MGET{keys}"), &format!("[{}]", [r#""v""#; 10].join(", ")));
+    assert_eq!(web.requests(), 10);
+    web.respond(200, &["cache-control: no-store"], "new");
+    wait_for_reply(&mut client, "GET p:{a}0", "new");
+}
+
 #[test]
 fn a_failover_costs_one_more_load() {
     let (_permit, web) = (TestPermit::acquire(TestLoad::Waiting), WebServer::start());

@@ -125,6 +125,7 @@ pub(super) fn start(
         is_polled: false.into(),
         is_reload: false.into(),
         end: Default::default(),
+        kept_until_ms: 0.into(),
         waiters: Default::default(),
     });
     take_lease(cx, key, &load);
