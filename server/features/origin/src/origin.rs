@@ -1,19 +1,20 @@
-//! An origin, and the requests to it: limits, timeouts and retries. [`Health`] and [`Scheduler`] make the decisions.
+//! An origin, and the requests to it: limits, timeouts and retries. [`Admission`] makes the decisions.
 
 mod abandonment;
+mod admission;
 pub(crate) mod audit_loads;
 
 use crate::capture::Capture;
 use crate::error::{FailureKind, LoadError};
-use crate::health::{Attempt, BreakerTerms, Health, Hold, Suspension};
+use crate::health::{Attempt, BreakerTerms, Hold, Suspension};
 use crate::http::HttpOrigin;
 use crate::load::LoadRequest;
 use crate::places::Places;
 use crate::readers;
-use crate::scheduler::{Lane, Scheduler, Ticket};
+use crate::scheduler::{Lane, Ticket};
 use crate::source::{Source, SourceId};
 use crate::stats::{LoadCounts, OriginStats};
-use larder_rules::rate_limiter::RateLimiter;
+use admission::Admission;
 use parking_lot::Mutex;
 use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
@@ -62,29 +63,6 @@ pub(crate) struct OriginCounts {
     pub(crate) overdue_since_ms: AtomicU64,
     pub(crate) warm_keys: AtomicU64,
     pub(crate) warm_done: AtomicU64,
-}
-
-/// What decides whether and when a request is sent.
-struct Admission {
-    sources: HashSet<SourceId>,
-    health: Health,
-    scheduler: Scheduler<oneshot::Sender<()>>,
-}
-
-impl Admission {
-    /// Wakes the requests that get a connection.
-    fn dispatch(&mut self) {
-        let is_failing = |source| self.health.is_failing(source);
-        while let Some(waker) = self.scheduler.grant(self.sources.len(), is_failing, Instant::now()) {
-            // A request that has given up returns the connection with its `Turn`.
-            let _ = waker.send(());
-        }
-    }
-
-    fn is_open(&self, terms: BreakerTerms, now: Instant) -> bool {
-        self.health.is_open(terms)
-            || !self.sources.is_empty() && self.sources.iter().all(|source| self.health.is_suspended(*source, now))
-    }
 }
 
 /// A request's place in its lane, and then its connection.
@@ -140,10 +118,9 @@ pub struct Origin {
     pub(crate) capture: Option<Capture>,
     /// Texts that must not reach the log.
     pub(crate) secrets: Vec<String>,
-    admission: Mutex<Admission>,
+    admission: Arc<Mutex<Admission>>,
     /// Whether it has several sources. Workers read this without the lock.
     is_shared: AtomicBool,
-    rate: RateLimiter,
     key_hasher: RandomState,
     started: Instant,
     next_log_ms: [AtomicU64; FailureKind::ROWS.len()],
@@ -157,9 +134,8 @@ impl Origin {
         channel: Option<String>,
         secrets: Vec<String>,
     ) -> Origin {
-        let scheduler = Scheduler::new(limits.connections);
         Origin {
-            admission: Mutex::new(Admission { sources: HashSet::new(), health: Health::default(), scheduler }),
+            admission: Admission::new(limits.connections, limits.requests_per_second),
             is_shared: AtomicBool::new(false),
             name,
             backend,
@@ -170,7 +146,6 @@ impl Origin {
             capture: None,
             secrets,
             counts: OriginCounts::default(),
-            rate: RateLimiter::default(),
             key_hasher: RandomState::new(),
             started: Instant::now(),
             next_log_ms: Default::default(),
@@ -332,7 +307,7 @@ impl Origin {
             }
             sleep(pause).await;
             // Other requests may have failed during the pause.
-            if !may_retry() || self.admit_rate().is_err() {
+            if !may_retry() || self.admission.lock().admit_rate().is_err() {
                 break (result, hold);
             }
             retries += 1;
@@ -348,8 +323,7 @@ impl Origin {
         let load = &loads[0];
         let keys = loads.len() as u64;
         let suspended = |why: Suspension| LoadError::new(FailureKind::BreakerOpen, why.text());
-        let check = || self.admission.lock().health.check(attempt, Instant::now()).map_err(suspended);
-        check()?;
+        self.admission.lock().health.check(attempt, Instant::now()).map_err(suspended)?;
         for counts in load.source.counts() {
             counts.queued.fetch_add(keys, Relaxed);
         }
@@ -362,23 +336,27 @@ impl Origin {
             () = turn.until_dropped(loads) => return Err(FailureKind::Busy.into()),
         }
         turn.granted = Instant::now();
-        loop {
-            if readers::close_all(loads) {
-                return Err(FailureKind::Busy.into());
-            }
-            check()?;
-            let Err(wait_ms) = self.admit_rate() else { break };
-            sleep(Duration::from_millis(wait_ms)).await;
+        let mut admission = self.admission.lock();
+        let begun = if readers::close_all(loads) {
+            Err(FailureKind::Busy.into())
+        } else {
+            admission.health.begin(attempt, Instant::now()).map_err(suspended)
+        };
+        if begun.is_err() {
+            admission.refund_rate();
         }
-        self.admission.lock().health.begin(attempt, Instant::now()).map_err(suspended)?;
+        // Dropping the turn takes the lock.
+        drop(admission);
+        begun?;
         Ok(turn)
     }
 
     /// Waits until the rate limit allows a further query of a request.
     #[cfg(feature = "sql")]
     pub(crate) async fn wait_for_rate(&self) {
-        while let Err(wait_ms) = self.admit_rate() {
-            sleep(Duration::from_millis(wait_ms)).await;
+        let wait = self.admission.lock().reserve_rate();
+        if !wait.is_zero() {
+            sleep(wait).await;
         }
     }
 
@@ -391,11 +369,6 @@ impl Origin {
         let ticket = admission.scheduler.enter(&lane, load.concurrency, load.deadline, load.batch, waker, now);
         admission.dispatch();
         Turn { origin: self, lane, ticket, granted: now }
-    }
-
-    /// The error is the time to wait, in milliseconds.
-    fn admit_rate(&self) -> Result<(), u64> {
-        self.limits.requests_per_second.map_or(Ok(()), |rate| self.rate.admit(1, rate, self.now_ms()))
     }
 
     /// Records how a request has ended, and logs if that opens or closes a breaker.

@@ -7,10 +7,12 @@
 //! connection goes to the oldest one that can still reach its readers, as the lane's [`Pace`] tells. Those that cannot finish are
 //! refused early, and a lasting [`Overload`] shortens the queue.
 
+mod capacity;
 mod overload;
 mod pace;
 
 use crate::source::SourceId;
+use capacity::Capacity;
 use larder_base::hash::ProcessHasher;
 pub(crate) use overload::Departure;
 use overload::Overload;
@@ -55,6 +57,8 @@ struct LaneState<W> {
     /// It ends with the lane's last request, so it is never out of date.
     pace: Pace,
     overload: Overload,
+    /// When the lane last got a connection, as a ticket's number. It then yields to the requests that were waiting in other lanes.
+    last_grant: u64,
 }
 
 impl<W> LaneState<W> {
@@ -65,12 +69,8 @@ impl<W> LaneState<W> {
             waiting: BTreeMap::new(),
             pace: Pace::default(),
             overload: Overload::default(),
+            last_grant: 0,
         }
-    }
-
-    /// The most connections that the lane can use, of those of its origin.
-    fn connections(&self, of_origin: usize) -> usize {
-        of_origin.min(self.concurrency.unwrap_or(usize::MAX)).max(1)
     }
 
     /// Drops the wakers of the requests that not even the quickest answer would reach in time.
@@ -83,15 +83,9 @@ impl<W> LaneState<W> {
     }
 }
 
-/// Whether a request can end by its deadline, if `ahead` requests get one of the connections before it.
-fn is_in_time(ticket: Ticket, ahead: usize, connections: usize, pace: &Pace, now: Instant) -> bool {
-    let rounds_ahead = ahead / connections;
-    rounds_ahead == 0 || now + pace.quick() * (rounds_ahead as u32 + 1) <= ticket.deadline
-}
-
 /// Decides which request gets the next connection. `W` is what wakes a request.
 pub(crate) struct Scheduler<W> {
-    connections: usize,
+    capacity: Capacity,
     active: usize,
     /// These three have no entries for what is idle.
     lanes: HashMap<Lane, LaneState<W>, ProcessHasher>,
@@ -103,13 +97,20 @@ pub(crate) struct Scheduler<W> {
 impl<W> Scheduler<W> {
     pub(crate) fn new(connections: usize) -> Scheduler<W> {
         Scheduler {
-            connections,
+            capacity: Capacity { connections, interval: Duration::ZERO },
             active: 0,
             lanes: HashMap::default(),
             active_by_source: HashMap::default(),
             active_by_rule: HashMap::default(),
             last_ticket: 0,
         }
+    }
+
+    /// Lets the length of the queues follow a rate limit. The caller enforces it.
+    pub(crate) fn with_rate(mut self, requests_per_second: Option<u64>) -> Scheduler<W> {
+        self.capacity.interval =
+            requests_per_second.map_or(Duration::ZERO, |rate| Duration::from_secs(1) / rate as u32);
+        self
     }
 
     /// Adds a request to a lane. Returns the ticket with which it has to [`Scheduler::leave`]. If the request cannot end by its
@@ -128,12 +129,13 @@ impl<W> Scheduler<W> {
         let ticket = Ticket { deadline, number: self.last_ticket };
         state.concurrency = concurrency;
         state.refuse_late(now);
-        let connections = state.connections(self.connections);
-        let is_in_time = is_in_time(ticket, state.waiting.len(), connections, &state.pace, now);
+        let capacity = self.capacity.within(concurrency);
+        let is_in_time = capacity.is_in_time(state.waiting.len(), state.pace.quick(), deadline - now);
         let slow = state.pace.slow();
-        state.overload.note_arrival(self.active >= self.connections || !state.waiting.is_empty(), slow, now);
+        state.overload.note_arrival(self.active >= self.capacity.connections || !state.waiting.is_empty(), slow, now);
         let awaited = Ticket::first_until(now + slow + lane.unawaited)..;
-        let has_more_than = |rounds: usize| state.waiting.range(awaited.clone()).nth(rounds * connections).is_some();
+        let has_more_than =
+            |rounds: usize| state.waiting.range(awaited.clone()).nth(capacity.short_queue(rounds)).is_some();
         if state.overload.admits(batch, slow, now, has_more_than) && is_in_time {
             state.waiting.insert(ticket, waker);
         } else {
@@ -142,18 +144,18 @@ impl<W> Scheduler<W> {
         ticket
     }
 
-    /// Notes for how long a request has had its connection, and whether its deadline has ended that.
+    /// Notes for how long a request has had its connection, and whether it has ended without an answer.
     pub(crate) fn record(&mut self, lane: &Lane, time: Duration, was_cut: bool, now: Instant) {
         let Some(state) = self.lanes.get_mut(lane) else { return };
-        state.pace.record(time, was_cut);
-        let connections = state.connections(self.connections);
-        if !state.pace.has_just_settled(connections) {
+        state.pace.record(time, was_cut, now);
+        let capacity = self.capacity.within(state.concurrency);
+        if !state.pace.settle(capacity.connections) {
             return;
         }
         // The first requests of a lane have entered it without a known pace.
         let mut ahead = 0;
         state.waiting.retain(|ticket, _| {
-            let stays = is_in_time(*ticket, ahead, connections, &state.pace, now);
+            let stays = capacity.is_in_time(ahead, state.pace.quick(), ticket.deadline - now);
             ahead += usize::from(stays);
             stays
         });
@@ -191,11 +193,9 @@ impl<W> Scheduler<W> {
         }
     }
 
-    /// Gives a connection to a request of the source that has the fewest. `sources` is the origin's number of them.
-    ///
-    /// A failing source sends its newest request. The oldest has too little time left to show whether the origin answers.
-    pub(crate) fn grant(&mut self, sources: usize, is_failing: impl Fn(SourceId) -> bool, now: Instant) -> Option<W> {
-        if self.active >= self.connections {
+    /// The lane whose request is next, of the source that has the fewest connections. `sources` is the origin's number of them.
+    fn next_lane(&mut self, sources: usize, now: Instant) -> Option<&Lane> {
+        if self.active >= self.capacity.connections {
             return None;
         }
         for state in self.lanes.values_mut() {
@@ -203,10 +203,25 @@ impl<W> Scheduler<W> {
         }
         let candidates = self.lanes.iter().filter_map(|(lane, state)| {
             let (oldest, _) = state.waiting.first_key_value()?;
-            self.has_room(lane, state, sources).then(|| (self.active_of(lane.source), oldest.number, lane))
+            let place = oldest.number.max(state.last_grant);
+            self.has_room(lane, state, sources).then(|| (self.active_of(lane.source), place, lane))
         });
-        let lane = candidates.min_by_key(|(active, oldest, _)| (*active, *oldest))?.2.clone();
+        candidates.min_by_key(|(active, place, _)| (*active, *place)).map(|(_, _, lane)| lane)
+    }
+
+    pub(crate) fn can_grant(&mut self, sources: usize, now: Instant) -> bool {
+        self.next_lane(sources, now).is_some()
+    }
+
+    /// Gives a connection to a request of the next lane.
+    ///
+    /// A failing source sends its newest request. The oldest has too little time left to show whether the origin answers.
+    pub(crate) fn grant(&mut self, sources: usize, is_failing: impl Fn(SourceId) -> bool, now: Instant) -> Option<W> {
+        let lane = self.next_lane(sources, now)?.clone();
         let state = self.lanes.get_mut(&lane)?;
+        // This takes a number, so that lanes take turns even while no request arrives.
+        self.last_ticket += 1;
+        state.last_grant = self.last_ticket;
         let newest = *state.waiting.last_key_value()?.0;
         let unawaited = lane.unawaited.max(state.overload.unawaited());
         let ticket = match state.waiting.range(Ticket::first_until(now + state.pace.slow() + unawaited)..).next() {
@@ -225,13 +240,14 @@ impl<W> Scheduler<W> {
     }
 
     fn has_room(&self, lane: &Lane, state: &LaneState<W>, sources: usize) -> bool {
-        let reserve = if sources > 1 { self.connections.div_ceil(4).min(self.connections - 1) } else { 0 };
-        let share = self.connections - reserve;
+        let connections = self.capacity.connections;
+        let reserve = if sources > 1 { connections.div_ceil(4).min(connections - 1) } else { 0 };
+        let share = connections - reserve;
         let concurrency = state.concurrency.unwrap_or(usize::MAX);
         let own = self.active_of(lane.source);
         let idle_sources = sources.saturating_sub(self.active_by_source.len());
         own < share
-            && (own == 0 || self.connections - self.active > reserve.min(idle_sources))
+            && (own == 0 || connections - self.active > reserve.min(idle_sources))
             && self.active_by_rule.get(&lane.rule).is_none_or(|active| *active < concurrency)
             && (!lane.is_repeat || state.active.len() < share.min(concurrency).div_ceil(2))
     }
@@ -253,6 +269,7 @@ pub(crate) fn has_room_in_queue(own: u64, free: u64, is_shared: bool) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use larder_rules::rate_limiter::RateLimiter;
     use std::sync::LazyLock;
 
     static START: LazyLock<Instant> = LazyLock::new(Instant::now);
@@ -337,6 +354,18 @@ mod tests {
     }
 
     #[test]
+    fn sources_take_turns_while_none_has_a_connection() {
+        let mut scheduler = Scheduler::new(8);
+        let sources = [0, 0, 0, 1, 1];
+        let enter = |at: usize| scheduler.enter(&lane(sources[at], "a"), None, *START + TIMEOUT, *START, at, *START);
+        let tickets = [0, 1, 2, 3, 4].map(enter);
+        for expected in [0, 3, 1, 4, 2] {
+            assert_eq!(scheduler.grant(2, |_| false, *START), Some(expected));
+            scheduler.leave(&lane(sources[expected], "a"), tickets[expected]);
+        }
+    }
+
+    #[test]
     fn a_request_that_was_set_aside_gets_its_place_back() {
         let mut scheduler = Scheduler::new(8);
         let lane = lane(0, "a");
@@ -353,6 +382,8 @@ mod tests {
     struct Traffic {
         duration_ms: u32,
         query_ms: u32,
+        /// A limit that is below the capacity of the connections, and replaces it.
+        requests_per_second: Option<u64>,
         /// In times the capacity.
         load: f64,
         /// From this time on, the load is 0.9.
@@ -366,6 +397,7 @@ mod tests {
     const STEADY: Traffic = Traffic {
         duration_ms: 60_000,
         query_ms: 250,
+        requests_per_second: None,
         load: 3.0,
         until_ms: 60_000,
         keys_per_command: 1,
@@ -375,10 +407,12 @@ mod tests {
 
     /// Returns the keys of answered commands as a share of the capacity, and the share of the requests that are refused within a second.
     fn simulate(traffic: Traffic) -> (f64, f64) {
-        let mut scheduler = Scheduler::new(8);
+        let mut scheduler = Scheduler::new(8).with_rate(traffic.requests_per_second);
+        let limiter = RateLimiter::default();
+        let admits = |ms: u32| traffic.requests_per_second.is_none_or(|rate| limiter.admit(1, rate, ms.into()).is_ok());
         let lane = lane(0, "a");
         let query = Duration::from_millis(traffic.query_ms.into());
-        let per_ms = 8.0 / f64::from(traffic.query_ms);
+        let per_ms = traffic.requests_per_second.map_or(8.0 / f64::from(traffic.query_ms), |rate| rate as f64 / 1000.0);
         // Each request has its ticket, and a waker that shows whether the scheduler still has it.
         let mut requests: Vec<(Ticket, Arc<usize>)> = Vec::new();
         let mut waiting: Vec<usize> = Vec::new();
@@ -416,7 +450,8 @@ mod tests {
                 }
             }
             due += 5.0 * per_ms * if ms < traffic.until_ms { traffic.load } else { 0.9 };
-            while let Some(at) = scheduler.grant(1, |_| false, now) {
+            while scheduler.can_grant(1, now) && admits(ms) {
+                let at = scheduler.grant(1, |_| false, now).unwrap();
                 waiting.retain(|other| *other != *at);
                 running.push((*at, now));
             }
@@ -482,6 +517,20 @@ mod tests {
         let (answered, refused) =
             simulate(Traffic { duration_ms: 3000, query_ms: 50, load: 2250.0, until_ms: 5, ..STEADY });
         assert!(answered > 0.95 && refused > 0.55, "{answered}, {refused}");
+    }
+
+    #[test]
+    fn a_rate_limit_is_spent_on_clients_that_still_wait() {
+        for (rate, keys_per_command, timeout_ms) in [(5, 1, 350), (20, 4, 500), (50, 1, 350), (5, 1, 3000)] {
+            let client_timeout = Duration::from_millis(timeout_ms);
+            let limited = Traffic { query_ms: 100, requests_per_second: Some(rate), closing_one_in: 1, ..STEADY };
+            let traffic = Traffic { keys_per_command, client_timeout, ..limited };
+            let (answered, refused) = simulate(traffic);
+            assert!(answered > 0.85, "{traffic:?}: {answered}");
+            assert!(timeout_ms < 3000 || refused > 0.6, "{traffic:?}: {refused}");
+            let (_, refused) = simulate(Traffic { load: 0.9, ..traffic });
+            assert!(refused == 0.0, "{traffic:?}: {refused}");
+        }
     }
 
     #[test]

@@ -119,6 +119,17 @@ fn connections_queue_and_rate_are_limited() {
     assert!(start.elapsed() > Duration::from_millis(900));
 }
 
+/// The origin has free connections, and the rate limit would let these loads through in 200 s.
+#[test]
+fn loads_that_the_rate_limit_would_delay_too_long_fail_at_once() {
+    let (web, mut node) = WebServer::with_node(&["connections = 100", "load-rate = '1/s'", "timeout = '1m'"]);
+    let mut reader = node.connect();
+    reader.send(&format!("MGET {}", Vec::from_iter((0..200).map(|id| format!("p:{id}"))).join(" ")));
+    wait_long(WAIT_MAX, "a load is refused", || (stat(&mut node, "errors_busy") > 0, node.text("INFO origins")));
+    assert!(web.requests() < 50, "{} requests", web.requests());
+    reader.expect_matches("ORIGIN busy: *");
+}
+
 /// The queue has room and time for all these loads.
 #[test]
 fn reads_fail_fast_while_clients_keep_giving_up() {

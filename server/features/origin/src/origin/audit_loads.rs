@@ -129,6 +129,6 @@ impl Origin {
         }
         let (waker, mut granted) = oneshot::channel();
         let turn = self.enter_lane(request, &attempt, waker);
-        (granted.try_recv().is_ok() && self.admit_rate().is_ok()).then_some(turn)
+        granted.try_recv().is_ok().then_some(turn)
     }
 }

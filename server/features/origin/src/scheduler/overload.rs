@@ -14,7 +14,7 @@ const ONSET: Duration = Duration::from_millis(500);
 const CALM: Duration = Duration::from_secs(1);
 /// The short queue holds this many requests for each connection, or as many as take this time.
 const ROUNDS: usize = 2;
-const DELAY: Duration = Duration::from_millis(100);
+pub(super) const DELAY: Duration = Duration::from_millis(100);
 /// Readers that give up count as refusals once they are more than one in this many requests, and more than a few.
 const DEPARTURE_WEIGHT: u32 = 5;
 const DEPARTURE_SCORE_MAX: u32 = 4 * DEPARTURE_WEIGHT;
