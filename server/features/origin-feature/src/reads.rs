@@ -119,8 +119,11 @@ pub fn get_many(
     view: &dyn ValueView,
     reply_other: impl Fn(&mut Ctx<'_>, Key<'_>),
 ) -> Outcome {
-    let mut answers: Vec<_> = with_requests(cx, |cx, requests| {
-        keys.iter().map(|key| source_of(cx, *key).map(|source| answer(cx, *key, &source, requests))).collect()
+    let mut answers = with_requests(cx, |cx, requests| {
+        let answer_of = |key: &Key<'_>| source_of(cx, *key).map(|source| answer(cx, *key, &source, requests));
+        let answers: Vec<_> = keys.iter().map(answer_of).collect();
+        leave_loads_if_failed(cx, &answers, requests);
+        answers
     });
     // Loads end about in order, so waiting for the last one wakes the connection least often.
     let failed = answers.iter().position(|answer| matches!(answer, Some(Err(NoAnswer::Failed(_)))));
@@ -150,6 +153,27 @@ pub fn get_many(
         }
     }
     REPLIED
+}
+
+/// Leaves the loads that a command has just begun, if another of its keys has failed it, as at a full queue.
+///
+/// A command that is too large for the queue keeps them, so that its repeats make progress.
+fn leave_loads_if_failed(cx: &mut Ctx<'_>, answers: &[Option<Result<Answer, NoAnswer>>], begun: &[LoadRequest]) {
+    let has_failed = answers.iter().any(|answer| matches!(answer, Some(Err(NoAnswer::Failed(_)))));
+    if !has_failed || cx.session.in_transaction() {
+        return;
+    }
+    let Some(first) = begun.first() else { return };
+    for answer in answers {
+        let Some(Err(NoAnswer::Pending(load, _))) = answer else { continue };
+        if load.token < first.token || !load.source.origin.fits_half_of_queue(answers.len() as u64) {
+            continue;
+        }
+        // A client joins once, however often it names the key.
+        if cx.session.joined_loads.as_mut().is_none_or(|joined| joined.by_key.remove(&load.key).is_some()) {
+            load.readers.leave();
+        }
+    }
 }
 
 /// Replies from a hash.

@@ -162,6 +162,10 @@ impl Origin {
         self.limits.soft_timeout
     }
 
+    pub fn fits_half_of_queue(&self, keys: u64) -> bool {
+        keys * 2 <= self.limits.pending_max
+    }
+
     pub(crate) fn is_http(&self) -> bool {
         matches!(self.backend, Backend::Http(_))
     }

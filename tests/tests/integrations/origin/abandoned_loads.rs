@@ -56,6 +56,22 @@ fn loads_without_readers_leave_room_in_a_small_queue() {
 }
 
 #[test]
+fn an_mget_that_finds_the_queue_full_loads_nothing_unless_it_is_too_large_for_it() {
+    let (web, mut node) = WebServer::with_node(&["connections = 1", "queue = 8"]);
+    let mut patient = node.connect();
+    web.hold();
+    patient.send("MGET p:1 p:2 p:3 p:4 p:5 p:6");
+    web.wait_for_requests(1);
+    node.check_matches("MGET p:a p:a p:b p:c", "ORIGIN busy: *");
+    wait_for_stat(&mut node, "pending", 6);
+    node.check_matches("MGET p:v p:w p:x p:y p:z", "ORIGIN busy: *");
+    web.release();
+    patient.expect_matches(r#"["/1", *, "/6"]"#);
+    wait_for_stat(&mut node, "pending", 0);
+    assert_eq!(paths(&web)[6..], ["/v", "/w"]);
+}
+
+#[test]
 fn a_running_request_is_cancelled_and_the_next_one_of_its_key_is_not() {
     let (web, mut node) = WebServer::with_node(&[]);
     web.hold();

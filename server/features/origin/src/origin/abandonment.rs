@@ -23,7 +23,7 @@ impl Turn<'_> {
             self.until_departure(loads).await;
             let waker = origin.admission.lock().scheduler.set_aside(&self.lane, self.ticket);
             // Such loads must not fill the queue.
-            let has_room = origin.counts.of_loads.pending.load(Relaxed) * 2 <= origin.limits.pending_max;
+            let has_room = origin.fits_half_of_queue(origin.counts.of_loads.pending.load(Relaxed));
             let grace = if has_room { GRACE } else { Duration::ZERO };
             if timeout(grace, until_any_back(loads)).await.is_err() && close_all(loads) {
                 return;
