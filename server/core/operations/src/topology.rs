@@ -56,8 +56,9 @@ pub fn install(engine: &Engine, view: ClusterView) {
     }
     let was_open = users::is_default_open(engine);
     users::apply_cluster_users(engine, before.topology.users(), view.topology.users());
-    if before.is_outdated && was_open && !users::is_default_open(engine) {
-        // The change is older than this process, so its clients should have needed a password.
+    let was_registered = !before.is_outdated && before.topology.node(before.me).is_some();
+    if !was_registered && was_open && !users::is_default_open(engine) {
+        // The change is older than this process's part in the cluster, so its clients should have needed a password.
         users::disconnect_default(engine);
     }
     engine.announce(NodeEvent::TopologyInstalled { before: &before, view: &view });

@@ -90,6 +90,28 @@ fn a_restarted_node_disconnects_the_clients_that_came_before_it_knew_of_a_passwo
 }
 
 #[test]
+fn a_new_or_emptied_node_disconnects_the_clients_that_came_before_it_knew_of_a_password() {
+    let _permit = side_by_side();
+    let mut cluster = Cluster::start(3, &[("--cluster-replicas", "0")]);
+    cluster.client(0).check("ACL SETUSER default resetpass >secret", "OK");
+    let new = cluster.add();
+    for node in [new, 2] {
+        if node != new {
+            cluster.kill(node);
+            cluster.empty(node);
+        }
+        let others = cluster.running_nodes();
+        others.iter().for_each(|other| cluster.pause(*other));
+        cluster.run(node);
+        let mut early = cluster.client(node);
+        early.check("PING", "PONG");
+        others.iter().for_each(|other| cluster.resume(*other));
+        early.expect_closed();
+        cluster.client(node).check_matches("PING", "NOAUTH *");
+    }
+}
+
+#[test]
 fn replicas_follow_without_a_user() {
     let _permit = side_by_side();
     let mut cluster = Cluster::start(3, &[("--cluster-replicas", "2")]);
