@@ -427,6 +427,15 @@ const CLUSTER: Command = Command {
             ..ROW
         },
         Command {
+            name: "REJOIN",
+            run: peer::rejoin,
+            summary: "Gives the next forwarded read the loads that it has waited for. Used internally by cluster nodes.",
+            args: &[int("ticket")],
+            since: SINCE_LARDER,
+            flags: BEFORE_LOGIN.union(Flags::CHANGES_CONNECTION).union(Flags::KEEPS_CACHING).union(Flags::SKIP_MONITOR),
+            ..ROW
+        },
+        Command {
             name: "RESEND",
             run: peer::resend,
             summary: "Confirms that the next forwarded commands may still run. Used internally by cluster nodes.",

@@ -328,6 +328,14 @@ pub const LEASED: &str = "LEASED";
 /// Like [`LEASED`], for a read of several keys.
 pub const KEYS_LEASED: &str = "TRYAGAIN The keys are being loaded for";
 
+/// The error for a forwarded read that waits for the node's loader. A ticket for `CLUSTER REJOIN` follows in parentheses.
+pub const LOADING_FROM_ORIGIN: &str = "TRYAGAIN The key is being loaded from its origin";
+
+/// The ticket in such a reply.
+pub fn load_ticket(reply: &[u8]) -> Option<&[u8]> {
+    reply.strip_prefix(b"-")?.strip_prefix(LOADING_FROM_ORIGIN.as_bytes())?.strip_prefix(b" (")?.strip_suffix(b")\r\n")
+}
+
 /// Whether a reply says that the command is [returned](crate::session::AfterInterruption).
 pub fn is_returned(reply: &[u8]) -> bool {
     reply.strip_prefix(b"-").is_some_and(|error| error.starts_with(RETURNED.as_bytes()))

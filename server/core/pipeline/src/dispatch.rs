@@ -475,6 +475,7 @@ impl Call<'_> {
         if let Some(quota) = &mut session.quota {
             quota.end_command();
         }
+        session.polled_reads.take_if(|polled| !polled.end_command(self.engine.clock.steady_ms()));
         if let Ok(Err(error)) | Err(error) = &passed {
             self.write_error(info, error, session, reply);
         }

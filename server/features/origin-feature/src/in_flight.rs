@@ -11,14 +11,11 @@ use larder_engine::session::Awaited;
 use larder_origin::{LoadError, Loaded, Readers, Source};
 use parking_lot::Mutex;
 use std::collections::HashMap;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 /// The number of loads from which on ended ones are not kept.
 const KEPT_MAX: usize = 20_000;
-/// How long a result that is not in the store is kept for other nodes, which ask again every `RETRY_MS`.
-pub const POLLED_KEEP_MS: u64 = 200;
 
 /// The load of one key. Times are in `Clock::steady_ms`.
 pub struct OriginLoad {
@@ -38,15 +35,14 @@ pub struct OriginLoad {
     pub is_polled: AtomicBool,
     /// Whether it replaces a value that is known to be outdated.
     pub is_reload: AtomicBool,
-    pub end: OnceLock<Result<Loaded, LoadError>>,
-    /// Until when reads that have not waited for the result may get it.
-    pub kept_until_ms: AtomicU64,
+    /// The result, and until when reads that have not waited for it may get it.
+    pub end: OnceLock<(Result<Loaded, LoadError>, u64)>,
     pub waiters: Mutex<HashMap<u64, Arc<Client>, ProcessHasher>>,
 }
 
 impl OriginLoad {
     pub fn result(&self) -> Option<&Result<Loaded, LoadError>> {
-        self.end.get()
+        self.end.get().map(|(result, _)| result)
     }
 
     /// Wakes the readers if it has ended. The caller holds no stripe, which they would have to wait for.
@@ -62,12 +58,7 @@ impl OriginLoad {
     }
 
     pub fn is_obsolete(&self, now_ms: u64) -> bool {
-        self.result().is_some() && self.kept_until_ms.load(Relaxed) <= now_ms
-    }
-
-    /// Keeps the result for the next request of another node, whose command still waits for other keys.
-    pub fn keep_for_poll(&self, now_ms: u64) {
-        self.kept_until_ms.fetch_max((now_ms + POLLED_KEEP_MS).min(self.started_ms + self.lease_ms), Relaxed);
+        self.end.get().is_some_and(|(_, until_ms)| *until_ms <= now_ms)
     }
 }
 
@@ -103,8 +94,7 @@ pub fn is_current(engine: &Engine, load: &OriginLoad) -> bool {
 
 /// Ends a load. The caller then calls [`OriginLoad::wake_readers`]. Others may get the result for `keep_ms`.
 pub fn end_origin_load(engine: &Engine, load: &OriginLoad, result: Result<Loaded, LoadError>, keep_ms: u64) {
-    load.kept_until_ms.store(engine.clock.steady_ms() + keep_ms, Relaxed);
-    load.end.get_or_init(|| result);
+    load.end.get_or_init(|| (result, engine.clock.steady_ms() + keep_ms));
     let loads = &engine.loads().0;
     if keep_ms == 0 || loads.lock().len() > KEPT_MAX {
         loads.lock().remove(&load.token);

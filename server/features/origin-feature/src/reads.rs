@@ -14,10 +14,13 @@ use crate::ReadThrough;
 use crate::in_flight::OriginLoad;
 pub use audit::audited_entry;
 pub use fill::{finish_load, keep_for_outage, remove};
+use larder_base::hash::ProcessHasher;
 use larder_commands::cache::{self, CACHE, ValueView, WholeString};
 use larder_commands::prelude::*;
 use larder_commands::string;
 use larder_engine::cluster::{AccessNeeded, CachedView};
+use larder_engine::peer_reply::LOADING_FROM_ORIGIN;
+use larder_engine::session::JoinedLoads;
 use larder_operations::recording::Replicate;
 use larder_operations::soft_expiry;
 use larder_origin::{FailureKind, LoadError, LoadRequest, Loaded, Source, Value};
@@ -28,6 +31,7 @@ use larder_types::object::CollectionType;
 use lookup::Lookup;
 pub use lookup::{load_ahead, preload};
 pub use reload::{give_up_reload, make_stale, prepare_reload, reload_if_cached};
+use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -131,12 +135,9 @@ pub fn get_many(
         && let Some(Err(reason)) = answers.swap_remove(at)
     {
         if failed.is_none() && will_poll(cx) {
-            let now_ms = cx.engine.clock.steady_ms();
-            for answer in answers.into_iter().flatten() {
-                match answer {
-                    Err(NoAnswer::Pending(load, _)) => load.readers.expect_poll(),
-                    Ok(Answer::Loaded(load)) => load.keep_for_poll(now_ms),
-                    _ => {}
+            for answer in answers {
+                if let Some(Err(NoAnswer::Pending(load, _))) = answer {
+                    load.readers.expect_poll();
                 }
             }
         }
@@ -248,15 +249,10 @@ fn answer(
 ) -> Result<Answer, NoAnswer> {
     let answer = answer_by_state(cx, key, source, requests);
     match &answer {
-        Err(NoAnswer::Pending(..)) if cx.session.is_forwarder() => {
-            let now_ms = cx.engine.clock.steady_ms();
-            cx.session.polled_reads.get_or_insert_default().note_poll(key.place.hash, now_ms);
-        }
         Err(NoAnswer::Pending(..)) if !cx.session.in_transaction() => {}
         Err(_) => {
             source.count_failed_read();
-            let waited_ms = take_waited_ms(cx, key);
-            count_miss(cx, key, waited_ms.unwrap_or(0));
+            count_miss(cx, key, waited_ms(cx, key).unwrap_or(0));
         }
         Ok(_) => {}
     }
@@ -290,7 +286,9 @@ fn answer_by_state(
             Err(NoAnswer::Failed(refusal_of_replica(cx, key)))
         };
     }
-    let load = match joined(cx, key).map_or_else(|| lookup::join(cx, key, source, requests), |load| Ok(Some(load))) {
+    // Another node is a reader only from one request to the next.
+    let earlier = joined(cx, key).filter(|load| !cx.session.is_forwarder() || load.readers.join());
+    let load = match earlier.map_or_else(|| lookup::join(cx, key, source, requests), |load| Ok(Some(load))) {
         Ok(Some(load)) => load,
         Ok(None) => {
             source.count_invalid_key();
@@ -316,9 +314,13 @@ fn answer_by_state(
     }
 }
 
-/// The load of a key that the connection has waited for.
+/// The loads that the connection has waited for, or the read that another node repeats.
+fn joined_loads<'a>(cx: &'a Ctx<'_>) -> Option<&'a JoinedLoads> {
+    cx.session.joined_loads.as_deref().or_else(|| cx.session.polled_reads.as_ref()?.current.as_ref())
+}
+
 fn joined(cx: &Ctx<'_>, key: Key<'_>) -> Option<Arc<OriginLoad>> {
-    cx.session.joined_loads.as_ref()?.by_key.get(key.bytes)?.downcast()
+    joined_loads(cx)?.by_key.get(key.bytes)?.downcast()
 }
 
 /// Nil would tell the client that the origin lacks the key.
@@ -346,12 +348,14 @@ fn wait_or_fail(cx: &mut Ctx<'_>, reason: NoAnswer) -> Outcome {
             "ORIGIN loading: transactions and scripts cannot wait for a load; read the key beforehand",
         )),
         // A connection between nodes must not wait. After this error, the other node asks again.
-        NoAnswer::Pending(load, _) if !cx.session.is_of_client() => {
-            if will_poll(cx) {
-                load.readers.expect_poll();
-            }
-            Err(ErrorReply::text("TRYAGAIN The key is being loaded from its origin"))
+        NoAnswer::Pending(load, _) if will_poll(cx) => {
+            load.readers.expect_poll();
+            // No other node or process issues the same ticket, and it fits an integer argument.
+            let ticket = ProcessHasher.hash_one(cx.engine.recent_invalidations.next_token()) >> 1;
+            cx.session.polled_reads.get_or_insert_default().suspend(ticket, cx.engine.clock.steady_ms());
+            Err(ErrorReply::owned(format!("{LOADING_FROM_ORIGIN} ({ticket})")))
         }
+        NoAnswer::Pending(..) if !cx.session.is_of_client() => Err(ErrorReply::text(LOADING_FROM_ORIGIN)),
         NoAnswer::Pending(load, until_ms) => {
             load.waiters.lock().insert(cx.session.client.id, cx.session.client.clone());
             let joined = cx.session.joined_loads.get_or_insert_default();
@@ -377,15 +381,9 @@ fn reply_view(cx: &mut Ctx<'_>, key: Key<'_>, answer: &Answer, view: &dyn ValueV
 }
 
 /// For how long a read has waited for the load of its key, if it has.
-fn take_waited_ms(cx: &mut Ctx<'_>, key: Key<'_>) -> Option<u64> {
-    let now_ms = cx.engine.clock.steady_ms();
-    if let Some(polled) = &mut cx.session.polled_reads {
-        let since_ms = polled.take(key.place.hash, now_ms);
-        cx.session.polled_reads.take_if(|polled| polled.is_empty());
-        return since_ms.map(|since_ms| now_ms - since_ms);
-    }
-    let since_ms = cx.session.joined_loads.as_ref()?.since_ms;
-    joined(cx, key).map(|load| now_ms.saturating_sub(since_ms.max(load.started_ms)))
+fn waited_ms(cx: &Ctx<'_>, key: Key<'_>) -> Option<u64> {
+    let since_ms = joined_loads(cx)?.since_ms;
+    joined(cx, key).map(|load| cx.engine.clock.steady_ms().saturating_sub(since_ms.max(load.started_ms)))
 }
 
 fn count_miss(cx: &mut Ctx<'_>, key: Key<'_>, waited_ms: u64) {
@@ -401,7 +399,7 @@ fn count_miss(cx: &mut Ctx<'_>, key: Key<'_>, waited_ms: u64) {
 /// waited for a load is a miss, although it finds the value now.
 fn note_reply(cx: &mut Ctx<'_>, key: Key<'_>, answer: &Answer) {
     let (engine, now) = (cx.engine, cx.now_ms());
-    match (answer, take_waited_ms(cx, key)) {
+    match (answer, waited_ms(cx, key)) {
         (Answer::Stale, waited_ms) => {
             cx.store.count_read(key, waited_ms.is_none());
             source_of(cx, key).iter().for_each(|source| source.count_reads(1));

@@ -57,18 +57,43 @@ fn all_nodes_share_one_load_and_a_slot_move_costs_one_more_at_most() {
     clients.iter_mut().for_each(|client| client.check_matches("GET p:bad", "ORIGIN status: *"));
 }
 
-/// The rate limit lets the last keys load long after the first.
+/// The rate limit lets the last keys load after the first have expired.
 #[test]
-fn a_forwarded_mget_of_unstored_values_loads_each_key_once() {
+fn a_forwarded_mget_of_unstored_or_short_lived_values_loads_each_key_once() {
     let (_permit, web) = (TestPermit::acquire(TestLoad::Waiting), WebServer::start());
     let cluster = start("0", &web.origins(&["load-rate = '4/s'"]));
     let mut client = cluster.client((cluster.primary_of("p:{a}") + 1) % 3);
-    web.respond(200, &["cache-control: no-store"], "v");
-    let keys: String = (0..10).map(|id| format!(" p:{{a}}{id}")).collect();
-    client.check(&format!("MGET{keys}"), &format!("[{}]", [r#""v""#; 10].join(", ")));
-    assert_eq!(web.requests(), 10);
-    web.respond(200, &["cache-control: no-store"], "new");
-    wait_for_reply(&mut client, "GET p:{a}0", "new");
+    for (round, lifetime) in ["no-store", "max-age=1"].into_iter().enumerate() {
+        web.respond(200, &[&format!("cache-control: {lifetime}")], "v");
+        let keys: String = (0..10).map(|id| format!(" p:{{a}}{round}{id}")).collect();
+        client.check(&format!("MGET{keys}"), &format!("[{}]", [r#""v""#; 10].join(", ")));
+        assert_eq!(web.requests(), 10 * (round + 1));
+    }
+}
+
+#[test]
+fn a_forwarded_read_keeps_its_load_through_a_deletion_and_a_later_one_does_not_get_it() {
+    let (_permit, web) = (TestPermit::acquire(TestLoad::Waiting), WebServer::start());
+    let cluster = start("0", &web.origins(&[]));
+    let primary = cluster.primary_of("p:1");
+    let mut owner = cluster.client(primary);
+    owner.check("ACL SETUSER ada on nopass ~p:* +get", "OK");
+    // Some of them share a connection to the owner.
+    let mut readers = Vec::from_iter((0..8).map(|_| cluster.client((primary + 1) % 3)));
+    readers.iter_mut().for_each(|reader| wait_for_reply(reader, "AUTH ada any", "OK"));
+    web.hold();
+    for (at, reader) in readers.iter_mut().enumerate() {
+        web.respond(200, &["cache-control: no-store"], &format!("v{at}"));
+        owner.call("DEL p:1");
+        reader.send("GET p:1");
+        web.wait_for_requests(at + 1);
+    }
+    web.release();
+    for (at, reader) in readers.iter_mut().enumerate() {
+        reader.expect(&format!("v{at}"));
+    }
+    assert_eq!(web.requests(), 8);
+    owner.check("ACL LOG", "[]");
 }
 
 #[test]

@@ -97,6 +97,17 @@ pub fn resend(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
     REPLIED
 }
 
+/// `CLUSTER REJOIN ticket`: the next command repeats a [polled read](larder_engine::session::PolledReads).
+pub fn rejoin(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    require_forwarder(cx)?;
+    let ticket = args.int()?;
+    if let Some(polled) = &mut cx.session.polled_reads {
+        polled.rejoin(ticket as u64);
+    }
+    cx.reply.ok();
+    REPLIED
+}
+
 /// `CLUSTER PEER node-id proof`: the connection belongs to a node that follows the writes of this one, or asks on behalf of a
 /// feature. It needs no user.
 pub fn log_in(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {

@@ -10,8 +10,8 @@ use crate::clients::{Client, RemoteWait};
 use crate::cluster::ClusterView;
 use crate::hot_reads::{CopyFetch, ForwardedWrite};
 use crate::peer_reply::{
-    OutgoingRequest, PeerConnectionOptions, PeerResult, RemoteLease, ReplyHandle, ResultInterest, first_key, granted,
-    keys_leased_ms, leased_ms, request_words, without_ran_mark,
+    LOADING_FROM_ORIGIN, OutgoingRequest, PeerConnectionOptions, PeerResult, RemoteLease, ReplyHandle, ResultInterest,
+    first_key, granted, keys_leased_ms, leased_ms, load_ticket, request_words, without_ran_mark,
 };
 use crate::row::ReplyMerge;
 use larder_replication::command_encoding::push_command;
@@ -293,9 +293,8 @@ impl ForwardedRequest {
         let mut includes_self = false;
         let mut parts = std::mem::take(&mut self.parts);
         for (number, part) in parts.iter_mut().enumerate() {
-            if !matches!(part.state, PartState::Due(_)) {
-                continue;
-            }
+            let PartState::Due(reason) = &part.state else { continue };
+            let ticket = load_ticket(reason);
             let to = match self.plan.node_of(&part.target, view) {
                 Ok(to) => to,
                 Err(error) => {
@@ -306,7 +305,9 @@ impl ForwardedRequest {
                 }
             };
             let (request, commands) = match self.plan.request(&part.target) {
-                request if self.is_in_transaction || self.caching.is_some() => self.wrap(request),
+                request if self.is_in_transaction || self.caching.is_some() || ticket.is_some() => {
+                    self.wrap(request, ticket)
+                }
                 request => request,
             };
             let handle = match self.plan {
@@ -341,10 +342,15 @@ impl ForwardedRequest {
 
     /// Adds the commands that go around a request, and returns it with its new number of commands.
     #[cold]
-    fn wrap(&self, (request, mut commands): (Arc<[u8]>, usize)) -> (Arc<[u8]>, usize) {
+    fn wrap(&self, (request, mut commands): (Arc<[u8]>, usize), ticket: Option<&[u8]>) -> (Arc<[u8]>, usize) {
         let mut wrapped = Vec::new();
         if let Some(is_yes) = self.caching {
             push_command(&mut wrapped, [&b"CLIENT"[..], b"CACHING", if is_yes { b"YES" } else { b"NO" }].into_iter());
+            commands += 1;
+        }
+        // It applies to the very next command.
+        if let Some(ticket) = ticket {
+            push_command(&mut wrapped, [&b"CLUSTER"[..], b"REJOIN", ticket].into_iter());
             commands += 1;
         }
         if self.is_in_transaction {
@@ -612,7 +618,10 @@ impl ForwardedRequest {
             if let PartState::Due(reason) = &mut part.state
                 && leased_ms(reason).is_none()
             {
-                let reason = std::mem::take(reason);
+                let mut reason = std::mem::take(reason);
+                if load_ticket(&reason).is_some() {
+                    reason = format!("-{LOADING_FROM_ORIGIN}\r\n").into_bytes();
+                }
                 // A redirection from another node is useless to the client.
                 let is_reason = !reason.is_empty() && !reason.starts_with(b"-MOVED ") && !reason.starts_with(b"-ASK ");
                 part.state = PartState::Done(if is_reason { reason } else { UNREACHED.to_vec() });

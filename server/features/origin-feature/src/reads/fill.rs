@@ -1,7 +1,6 @@
 //! Stores the result of a load like a client's write: under its rule, with events, and in the replication stream.
 
 use super::*;
-use crate::in_flight::POLLED_KEEP_MS;
 use larder_base::cache_meta::CacheMeta;
 use larder_commands::cache::{ExpirySpec, WrittenValue, retention_of};
 use larder_commands::string::{ExpiryOption, SetMode};
@@ -11,6 +10,9 @@ use larder_rules::{LoadLease, lease};
 use larder_store::WriteTime;
 use larder_types::hash::ExpiryUpdate;
 use std::time::Duration;
+
+/// How long a result that is not in the store is kept for other nodes. Those of earlier builds ask again without a ticket.
+const POLLED_KEEP_MS: u64 = 200;
 
 /// Ends a load. Its result is stored if the node `may_store` now, and nothing has changed the key in the meantime.
 pub fn finish_load(

@@ -3,7 +3,6 @@
 use super::*;
 use crate::host::TTL_IN_DOUBT;
 use crate::in_flight;
-use larder_engine::session::JoinedLoads;
 use larder_origin::Preload;
 use larder_rules::{Rule, StatedTimes};
 use std::time::Duration;
@@ -125,7 +124,6 @@ pub(super) fn start(
         is_polled: false.into(),
         is_reload: false.into(),
         end: Default::default(),
-        kept_until_ms: 0.into(),
         waiters: Default::default(),
     });
     take_lease(cx, key, &load);
@@ -144,10 +142,13 @@ pub(super) fn take_lease(cx: &mut Ctx<'_>, key: Key<'_>, load: &OriginLoad) {
 
 /// Makes sure that the result reaches the session, even if it is not stored.
 pub(super) fn expect_result(cx: &mut Ctx<'_>, load: &Arc<OriginLoad>, rule: &Rule) {
-    if cx.session.is_forwarder() {
+    let since_ms = cx.engine.clock.steady_ms();
+    if will_poll(cx) {
         load.is_polled.store(true, Relaxed);
+        let polled = cx.session.polled_reads.get_or_insert_default();
+        let joined = polled.current.get_or_insert_with(|| JoinedLoads { since_ms, ..JoinedLoads::default() });
+        joined.by_key.insert(load.key.clone(), load.clone());
     } else if cx.session.is_of_client() && !cx.session.in_transaction() {
-        let since_ms = cx.engine.clock.steady_ms();
         let joined =
             cx.session.joined_loads.get_or_insert_with(|| Box::new(JoinedLoads { since_ms, ..JoinedLoads::default() }));
         let is_new = joined.by_key.insert(load.key.clone(), load.clone()).is_none();
