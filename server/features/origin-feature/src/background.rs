@@ -49,7 +49,11 @@ pub fn load_ahead(
         // A limit may refuse the request, which then must not have reached the origin.
         let is_limited =
             engine.rules.with_rule(key.bytes, |rule| rule.policy.rate_max + rule.policy.connections_max > 0);
-        if !serves(engine, key) || (is_limited == Some(true) || session.quota.is_some()) && !has_joined {
+        if !serves(engine, key) {
+            // The read goes to another node, or joins a load in its turn.
+            return !has_joined;
+        }
+        if (is_limited == Some(true) || session.quota.is_some()) && !has_joined {
             return false;
         }
         let mut may_join = false;

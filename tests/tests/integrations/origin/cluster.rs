@@ -97,6 +97,21 @@ fn a_forwarded_read_keeps_its_load_through_a_deletion_and_a_later_one_does_not_g
 }
 
 #[test]
+fn the_local_and_forwarded_misses_of_a_pipeline_load_together() {
+    let (_permit, web) = (TestPermit::acquire(TestLoad::Waiting), WebServer::start());
+    let cluster = start("0", &web.origins(&["connections = 100"]));
+    let node = cluster.primary_of("p:0");
+    let local = (0..30).filter(|id| cluster.primary_of(&format!("p:{id}")) == node).count();
+    let (mut admin, mut client) = (cluster.client(node), cluster.client(node));
+    web.hold();
+    send_all(&mut client, (0..30).map(|id| format!("GET p:{id}")));
+    wait_for_stat(&mut admin, "requests", local as u64);
+    web.release();
+    (0..30).for_each(|id| client.expect(&format!("/{id}")));
+    assert_eq!(web.requests(), 30);
+}
+
+#[test]
 fn a_failover_costs_one_more_load() {
     let (_permit, web) = (TestPermit::acquire(TestLoad::Waiting), WebServer::start());
     let mut cluster = start("2", &web.origins(&[]));
