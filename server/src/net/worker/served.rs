@@ -599,7 +599,8 @@ impl ServedConnection {
         let now = self.worker.engine.clock.steady_ms();
         let session = &self.connection.session;
         let held_back = !is_woken
-            || self.worker.engine.clients.paused().is_some()
+            // A wait that outlasts the pause is for something else, and the end of the pause would not wake it.
+            || self.worker.engine.clients.paused().is_some_and(|pause| until_ms <= pause.until_ms)
                 && session.joined_loads.as_ref().is_none_or(|joined| joined.awaited.is_none())
             || session.is_blocked(now)
             || session.awaits_acks(&self.worker.engine, now)

@@ -112,6 +112,17 @@ fn the_local_and_forwarded_misses_of_a_pipeline_load_together() {
 }
 
 #[test]
+fn a_pause_of_writes_holds_no_command_behind_a_forwarded_read() {
+    let (_permit, web) = (TestPermit::acquire(TestLoad::Waiting), WebServer::start());
+    let cluster = start("0", &web.origins(&[]));
+    let mut client = cluster.client((cluster.primary_of("p:1") + 1) % 3);
+    client.check("CLIENT PAUSE 600000 WRITE", "OK");
+    send_all(&mut client, ["GET p:1", "ECHO after"]);
+    client.expect("/1");
+    client.expect("after");
+}
+
+#[test]
 fn a_failover_costs_one_more_load() {
     let (_permit, web) = (TestPermit::acquire(TestLoad::Waiting), WebServer::start());
     let mut cluster = start("2", &web.origins(&[]));
