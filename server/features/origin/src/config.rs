@@ -13,6 +13,7 @@ mod tests;
 
 use crate::health::BreakerTerms;
 use crate::http::{self, HttpOrigin};
+use crate::load_rate::LoadRate;
 use crate::origin::{Backend, Origin, OriginLimits};
 use crate::pattern::{KeyPattern, PatternError, Template};
 use crate::places::Places;
@@ -278,11 +279,13 @@ fn origin(name: String, url: &str, fields: &mut Fields<'_>, earlier: Option<&Ori
 
 fn limits(fields: &mut Fields<'_>, earlier: Option<&Origin>) -> Parsed<OriginLimits> {
     let connections = fields.number("connections", 1..=1000)?.unwrap_or(8) as usize;
+    let requests_per_second = fields.number("load-rate", 1..=1_000_000)?;
     let limits = OriginLimits {
         connections,
         places: earlier.map_or_else(|| Places::new(connections), |origin| origin.limits.places.clone()),
         pending_max: fields.number("queue", 1..=100_000)?.unwrap_or(10_000),
-        requests_per_second: fields.number("load-rate", 1..=1_000_000)?,
+        requests_per_second,
+        rate: earlier.map_or_else(|| LoadRate::new(requests_per_second), |origin| origin.limits.rate.clone()),
         timeout: fields.duration("timeout", Duration::from_secs(3))?,
         soft_timeout: fields.duration("soft-timeout", Duration::from_millis(500))?,
         retries: fields.number("retries", 0..=10)?.unwrap_or(2) as u32,

@@ -18,6 +18,7 @@ mod health;
 mod host;
 mod http;
 mod load;
+mod load_rate;
 mod origin;
 mod origins;
 mod pattern;

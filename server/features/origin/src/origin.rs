@@ -9,6 +9,7 @@ use crate::error::{FailureKind, LoadError};
 use crate::health::{Attempt, BreakerTerms, Hold, Suspension};
 use crate::http::HttpOrigin;
 use crate::load::LoadRequest;
+use crate::load_rate::LoadRate;
 use crate::places::Places;
 use crate::readers;
 use crate::scheduler::{Lane, Ticket};
@@ -45,6 +46,8 @@ pub(crate) struct OriginLimits {
     /// The keys that are being loaded or wait for it.
     pub(crate) pending_max: u64,
     pub(crate) requests_per_second: Option<u64>,
+    /// Enforces that. It is shared like `places`.
+    pub(crate) rate: Arc<LoadRate>,
     pub(crate) timeout: Duration,
     pub(crate) soft_timeout: Duration,
     pub(crate) retries: u32,
@@ -135,7 +138,7 @@ impl Origin {
         secrets: Vec<String>,
     ) -> Origin {
         Origin {
-            admission: Admission::new(limits.connections, limits.requests_per_second),
+            admission: Admission::new(&limits),
             is_shared: AtomicBool::new(false),
             name,
             backend,
@@ -311,7 +314,7 @@ impl Origin {
             }
             sleep(pause).await;
             // Other requests may have failed during the pause.
-            if !may_retry() || self.admission.lock().admit_rate().is_err() {
+            if !may_retry() || self.limits.rate.admit().is_err() {
                 break (result, hold);
             }
             retries += 1;
@@ -340,28 +343,13 @@ impl Origin {
             () = turn.until_dropped(loads) => return Err(FailureKind::Busy.into()),
         }
         turn.granted = Instant::now();
-        let mut admission = self.admission.lock();
         let begun = if readers::close_all(loads) {
             Err(FailureKind::Busy.into())
         } else {
-            admission.health.begin(attempt, Instant::now()).map_err(suspended)
+            self.admission.lock().health.begin(attempt, Instant::now()).map_err(suspended)
         };
-        if begun.is_err() {
-            admission.refund_rate();
-        }
-        // Dropping the turn takes the lock.
-        drop(admission);
-        begun?;
+        begun.inspect_err(|_| self.limits.rate.refund())?;
         Ok(turn)
-    }
-
-    /// Waits until the rate limit allows a further query of a request.
-    #[cfg(feature = "sql")]
-    pub(crate) async fn wait_for_rate(&self) {
-        let wait = self.admission.lock().reserve_rate();
-        if !wait.is_zero() {
-            sleep(wait).await;
-        }
     }
 
     fn enter_lane(&self, load: &LoadRequest, attempt: &Attempt, waker: oneshot::Sender<()>) -> Turn<'_> {

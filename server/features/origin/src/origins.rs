@@ -85,6 +85,7 @@ fn next_version() -> u64 {
 fn announce_sources(file: &OriginFile) {
     for origin in &file.origins {
         origin.limits.places.set_count(origin.limits.connections);
+        origin.limits.rate.set(origin.limits.requests_per_second);
         origin.set_sources(file.sources_of(origin));
         if let Some(capture) = origin.capture() {
             capture.set_definition(file.capture_definition(origin));

@@ -119,6 +119,19 @@ fn connections_queue_and_rate_are_limited() {
     assert!(start.elapsed() > Duration::from_millis(900));
 }
 
+#[test]
+fn a_reload_does_not_renew_the_rate_limit() {
+    let (web, mut node) = WebServer::with_node(&["load-rate = '2/s'", "retries = 3"]);
+    let start = Instant::now();
+    for retries in 3..6 {
+        let path = web.origins(&["load-rate = '2/s'", &format!("retries = {retries}")]);
+        node.check(&format!("CONFIG SET origins {path}"), "OK");
+        wait_for_stat(&mut node, "requests", 0);
+        node.check_matches(&format!("MGET p:a{retries} p:b{retries}"), r#"["/a*", "/b*"]"#);
+    }
+    assert!(start.elapsed() > Duration::from_millis(1900));
+}
+
 /// The origin has free connections, and the rate limit would let these loads through in 200 s.
 #[test]
 fn loads_that_the_rate_limit_would_delay_too_long_fail_at_once() {

@@ -90,7 +90,7 @@ impl SqlOrigin {
             request.read_tags.get_or_init(|| tags.iter().map(|suffix| target.tag_with(suffix)).collect());
         }
         let Some(spent) = spent else { return query.await };
-        source.origin.wait_for_rate().await;
+        source.origin.limits.rate.wait().await;
         let started = Instant::now();
         let result = query.await;
         target.recording.account.lock().charge(only_key, width, spent, started.elapsed(), Instant::now());
