@@ -421,6 +421,10 @@ impl Host for OriginHost {
         self.engine.accounts().with(&origin.name, |account| std::mem::take(&mut account.listed_keys))
     }
 
+    fn has_source(&self, source: &Arc<Source>) -> bool {
+        self.engine.origins().sources_of_rule(source.prefix().as_bytes()).iter().any(|other| Arc::ptr_eq(other, source))
+    }
+
     fn begin_preload(&self, source: &Arc<Source>, keys: &[Vec<u8>]) -> Preload {
         let engine = &*self.engine;
         let mut preload = Preload::default();

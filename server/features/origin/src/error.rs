@@ -53,7 +53,8 @@ impl FailureKind {
     }
 
     /// Whether the origin has not got the request, and may take it later.
-    pub fn is_postponement(self) -> bool {
+    #[cfg(feature = "sql")]
+    pub(crate) fn is_postponement(self) -> bool {
         matches!(self, FailureKind::Busy | FailureKind::BreakerOpen | FailureKind::Unreachable)
     }
 

@@ -1,7 +1,7 @@
 //! What the origins ask of their node.
 
 use crate::error::LoadError;
-use crate::load::{LoadRequest, Loaded};
+use crate::load::{FailedLoad, LoadRequest, Loaded};
 use crate::origin::Origin;
 use crate::source::Source;
 use larder_capture::Exemption;
@@ -187,8 +187,8 @@ impl Origin {
 #[derive(Default)]
 pub struct Preload {
     pub requests: Vec<LoadRequest>,
-    /// The keys that the origin cannot take at the moment.
-    pub postponed: Vec<Vec<u8>>,
+    /// The keys that the queue has refused, or whose load has just failed.
+    pub failures: Vec<FailedLoad>,
 }
 
 /// The node, as the thread of the origins sees it.
@@ -201,6 +201,8 @@ pub trait Host {
     fn is_ready(&self) -> bool;
     /// Takes the keys of an origin that were in the list of a warm start, with their databases.
     fn take_listed_keys(&self, origin: &Origin) -> Vec<(usize, Vec<u8>)>;
+    /// Whether the origins file that is in effect has the source.
+    fn has_source(&self, source: &Arc<Source>) -> bool;
     /// Begins loads for those keys that the node serves and lacks. The caller runs them.
     fn begin_preload(&self, source: &Arc<Source>, keys: &[Vec<u8>]) -> Preload;
     /// Does periodic work. Returns whether the node keeps running.

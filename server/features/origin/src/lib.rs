@@ -43,7 +43,7 @@ pub use error::{FailureKind, LoadError};
 pub use feed::{CaptureReport, DependentReport, FeedBatch, LogPlace, LogSpan};
 pub use host::{Change, FeedPosition, Host, ListenerEvent, Preload, tag_of_origin};
 pub use larder_capture::{Equality, Exemption, ReadSetQuery};
-pub use load::{LoadRequest, Loaded, Value};
+pub use load::{FailedLoad, LoadRequest, Loaded, Value};
 pub use origin::Origin;
 pub use origin::audit_loads::{AuditLoads, AuditedKey};
 pub use origins::Origins;

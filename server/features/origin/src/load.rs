@@ -37,6 +37,11 @@ pub struct Loaded {
     pub lifetime: Lifetime,
 }
 
+pub struct FailedLoad {
+    pub key: Vec<u8>,
+    pub kind: FailureKind,
+}
+
 /// A key to load. It counts towards the queue of its origin until it is dropped.
 pub struct LoadRequest {
     pub source: Arc<Source>,
@@ -58,8 +63,8 @@ pub struct LoadRequest {
     /// The rule's `origin-concurrency`.
     pub(crate) concurrency: Option<usize>,
     pub(crate) breaker_terms: BreakerTerms,
-    /// Gets the key if its failure [is a postponement](FailureKind::is_postponement).
-    pub(crate) postponed: Option<Arc<Mutex<Vec<Vec<u8>>>>>,
+    /// Gets the key if the load fails.
+    pub(crate) failures: Option<Arc<Mutex<Vec<FailedLoad>>>>,
 }
 
 impl LoadRequest {
@@ -91,7 +96,7 @@ impl LoadRequest {
             rule_prefix: Arc::from(&*rule.prefix),
             concurrency: policy.origin_concurrency,
             breaker_terms: policy.circuit_breaker.map_or(origin.limits.breaker, of_rule),
-            postponed: None,
+            failures: None,
         };
         if has_room_in_queue(own, origin.limits.pending_max.saturating_sub(all), origin.is_shared()) {
             return Ok(request);
@@ -139,10 +144,8 @@ impl LoadRequest {
             }
             Err(error) => self.report(error),
         }
-        if let Some(postponed) = &self.postponed
-            && result.as_ref().is_err_and(|error| error.kind.is_postponement())
-        {
-            postponed.lock().push(self.key.to_vec());
+        if let (Some(failures), Err(error)) = (&self.failures, &result) {
+            failures.lock().push(FailedLoad { key: self.key.to_vec(), kind: error.kind });
         }
         host.finish(&self, result);
     }

@@ -172,6 +172,23 @@ fn check_postponed_preloading(shop: &Database) {
     wait_for_reply(&mut node, "EXISTS p:1 p:2 p:3", "3");
 }
 
+/// The first loads time out, since the gate is closed. The rule may change before they are repeated.
+fn check_interrupted_preloading(shop: &Database, is_reloaded: bool) {
+    shop.execute("DELETE FROM gates");
+    let query = "SELECT name FROM products WHERE id = {id:int} AND pass('row') = 1";
+    let file = |ttl: &str| {
+        let fields = format!("warm-query = 'SELECT id FROM products'\nttl = '{ttl}'");
+        origins(shop, "timeout = '1s'\nconnections = 2", &[rule("p", query, &fields)])
+    };
+    let mut node = start(&file("1h"));
+    wait_long(WAIT_MAX, "a load has failed", || (stat(&mut node, "errors_timeout") > 0, node.log()));
+    if is_reloaded {
+        node.check(&format!("CONFIG SET origins {}", file("2h")), "OK");
+    }
+    shop.execute("INSERT INTO gates VALUES ('row')");
+    wait_for_reply(&mut node, "EXISTS p:1 p:2 p:3", "3");
+}
+
 fn check_query_that_catches_its_cancel(shop: &Database) {
     shop.execute(
         "CREATE TABLE released (at INT); CREATE FUNCTION stubborn() RETURNS INT LANGUAGE plpgsql AS $$ BEGIN
@@ -274,6 +291,8 @@ fn postgres() {
     check_reloads(&shop, "SELECT 1 FROM pg_sleep(1)");
     check_lowered_limit(&shop);
     check_postponed_preloading(&shop);
+    check_interrupted_preloading(&shop, false);
+    check_interrupted_preloading(&shop, true);
     check_shutdown(&shop, "SELECT 1 FROM pg_sleep(3600)");
     check_query_that_catches_its_cancel(&shop);
     check_silent_failover(&shop, "pg_sleep(0.2) IS NOT NULL");

@@ -3,7 +3,7 @@
 use super::*;
 use crate::host::TTL_IN_DOUBT;
 use crate::in_flight;
-use larder_origin::Preload;
+use larder_origin::{FailedLoad, Preload};
 use larder_rules::{Rule, StatedTimes};
 use std::time::Duration;
 
@@ -182,7 +182,7 @@ pub fn preload(cx: &mut Ctx<'_>, key: Key<'_>, source: &Arc<Source>, preload: &m
         Ok(load) => load.and_then(|load| Some(load.result()?.as_ref().err()?.kind)),
         Err(error) => Some(error.kind),
     };
-    if failure.is_some_and(FailureKind::is_postponement) {
-        preload.postponed.push(key.bytes.to_vec());
+    if let Some(kind) = failure {
+        preload.failures.push(FailedLoad { key: key.bytes.to_vec(), kind });
     }
 }

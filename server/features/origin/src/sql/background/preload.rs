@@ -4,7 +4,7 @@
 use super::TaskContext;
 use crate::error::{FailureKind, LoadError};
 use crate::host::{Preload, TICK};
-use crate::load::{BULK_MAX, spawn_loads};
+use crate::load::{BULK_MAX, FailedLoad, spawn_loads};
 use crate::origin::with_jitter;
 use crate::places::Places;
 use crate::source::Source;
@@ -24,8 +24,11 @@ const WARM_TIMEOUT: Duration = Duration::from_secs(300);
 const WARM_BYTES_MAX: usize = 256 << 20;
 const ROW_BYTES_MAX: usize = 16 << 20;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
-/// The longest pause before keys are tried again.
+const QUEUE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// The longest pause before keys that the origin has not got are tried again.
 const POSTPONEMENT: Duration = Duration::from_millis(500);
+/// The pauses before further loads of keys that it has not answered. They are few, since such a key may always be too slow.
+const REPEAT_PAUSES: [Duration; 3] = [Duration::from_secs(1), Duration::from_secs(3), Duration::from_secs(9)];
 /// After this many refusals, preloading no longer waits for the listener.
 const LISTENER_REFUSALS_MAX: u32 = 3;
 
@@ -37,8 +40,9 @@ pub(super) async fn run_warm_queries(context: Rc<TaskContext>) {
         for source in &sources {
             let Some(query) = &source.warm_query else { continue };
             let pattern = source.pattern.template.render(|text, _| text.push('*'));
-            if done.insert((source.db, pattern, query.clone())) {
-                run_warm_query(&context, source, query).await;
+            let identity = (source.db, pattern, query.clone());
+            if !done.contains(&identity) && run_warm_query(&context, source, query).await {
+                done.insert(identity);
             }
         }
         context.has_new_sources.notified().await;
@@ -50,17 +54,23 @@ pub(super) async fn load_listed_keys(context: Rc<TaskContext>) {
     loop {
         sleep(TICK).await;
         let listed = context.host.take_listed_keys(&context.origin);
+        let mut failed = 0;
         // The hottest keys come first, whatever their rules are.
         for step in listed.chunks(BULK_MAX) {
             let mut step = step.to_vec();
             let sources = context.sources.borrow().clone();
             for source in &sources {
                 let own = step.extract_if(.., |(db, key)| *db == source.db && source.pattern.split(key, |_| ()));
-                load_keys(&context, source, &own.map(|(_, key)| key).collect::<Vec<_>>()).await;
+                failed += load_keys(&context, source, &own.map(|(_, key)| key).collect::<Vec<_>>()).await;
             }
         }
         if !listed.is_empty() {
-            tracing::info!(origin = context.origin.name, keys = listed.len(), "preloading from the origin has ended");
+            tracing::info!(
+                origin = context.origin.name,
+                keys = listed.len(),
+                failed,
+                "preloading from the origin has ended"
+            );
         }
     }
 }
@@ -80,7 +90,8 @@ async fn wait_until_ready(context: &TaskContext, source: &Source) {
     }
 }
 
-async fn run_warm_query(context: &TaskContext, source: &Arc<Source>, query: &str) {
+/// Returns `false` if a reload has replaced the source meanwhile.
+async fn run_warm_query(context: &TaskContext, source: &Arc<Source>, query: &str) -> bool {
     let (origin, prefix) = (&source.origin, source.prefix());
     let keys = loop {
         wait_until_ready(context, source).await;
@@ -88,45 +99,84 @@ async fn run_warm_query(context: &TaskContext, source: &Arc<Source>, query: &str
         match keys.unwrap_or(Err(FailureKind::Timeout.into())).inspect_err(|error| origin.report(error)) {
             Ok(keys) => break keys,
             Err(error) if error.kind.is_transient() => sleep(with_jitter(origin.limits.breaker.probe_interval)).await,
-            Err(error) => return tracing::warn!(prefix, "warm-query failed, so nothing is preloaded: {error}"),
+            Err(error) => {
+                tracing::warn!(prefix, "warm-query failed, so nothing is preloaded: {error}");
+                return true;
+            }
         }
     };
-    load_keys(context, source, &keys).await;
-    tracing::info!(prefix, keys = keys.len(), "preloading from the origin has ended");
+    let failed = load_keys(context, source, &keys).await;
+    // The node has skipped the keys of a source that a reload has replaced.
+    let is_current = context.host.has_source(source);
+    if is_current {
+        tracing::info!(prefix, keys = keys.len(), failed, "preloading from the origin has ended");
+    }
+    is_current
 }
 
-/// Loads keys with half of the connections at most.
-async fn load_keys(context: &TaskContext, source: &Arc<Source>, keys: &[Vec<u8>]) {
-    let (origin, prefix) = (&source.origin, source.prefix());
+/// Loads keys, and repeats those that an outage has failed. Returns the number of keys that have failed in the end.
+async fn load_keys(context: &TaskContext, source: &Arc<Source>, keys: &[Vec<u8>]) -> usize {
+    let origin = &source.origin;
     origin.counts.warm_keys.fetch_add(keys.len() as u64, Relaxed);
-    let step = if source.bulk.is_some() { BULK_MAX } else { origin.limits.connections.div_ceil(2) };
+    let mut failures = Vec::new();
     let (mut done, mut reported) = (0, Instant::now());
-    for chunk in keys.chunks(step.min(origin.limits.pending_max.div_ceil(2) as usize)) {
-        let mut postponed = try_to_load(context, source, chunk).await;
-        while !postponed.is_empty() {
-            sleep(with_jitter(POSTPONEMENT)).await;
-            postponed = try_to_load(context, source, &postponed).await;
-        }
-        tokio::task::yield_now().await;
+    for chunk in keys.chunks(chunk_len(source)) {
+        failures.extend(load_chunk(context, source, chunk.to_vec()).await);
         done += chunk.len();
         origin.counts.warm_done.fetch_add(chunk.len() as u64, Relaxed);
         if reported.elapsed() >= PROGRESS_INTERVAL {
             reported = Instant::now();
-            tracing::info!(prefix, "preloading from the origin: {done} of {} keys", keys.len());
+            tracing::info!(prefix = source.prefix(), "preloading from the origin: {done} of {} keys", keys.len());
         }
     }
+    for pause in REPEAT_PAUSES {
+        let keys =
+            Vec::from_iter(failures.extract_if(.., |failure| failure.kind.is_outage()).map(|failure| failure.key));
+        if keys.is_empty() {
+            break;
+        }
+        sleep(pause).await;
+        for chunk in keys.chunks(chunk_len(source)) {
+            failures.extend(load_chunk(context, source, chunk.to_vec()).await);
+        }
+    }
+    failures.len()
 }
 
-/// Returns the keys that have to wait, since the origin is overloaded or down.
-async fn try_to_load(context: &TaskContext, source: &Arc<Source>, keys: &[Vec<u8>]) -> Vec<Vec<u8>> {
-    wait_until_ready(context, source).await;
-    let Preload { mut requests, postponed } = context.host.begin_preload(source, keys);
-    let postponed = Arc::new(Mutex::new(postponed));
-    for request in &mut requests {
-        request.postponed = Some(postponed.clone());
+/// Preloading takes half of the connections and of the queue at most.
+fn chunk_len(source: &Source) -> usize {
+    let limits = &source.origin.limits;
+    let len = if source.bulk.is_some() { BULK_MAX } else { limits.connections.div_ceil(2) };
+    len.min(limits.pending_max.div_ceil(2) as usize)
+}
+
+/// Loads keys once no other load is queued, and waits while the origin is overloaded or down. Returns the other failures.
+async fn load_chunk(context: &TaskContext, source: &Arc<Source>, mut keys: Vec<Vec<u8>>) -> Vec<FailedLoad> {
+    let mut failed = Vec::new();
+    loop {
+        wait_until_ready(context, source).await;
+        while source.origin.counts.of_loads.queued.load(Relaxed) > 0 {
+            sleep(QUEUE_CHECK_INTERVAL).await;
+        }
+        let Preload { mut requests, failures } = context.host.begin_preload(source, &std::mem::take(&mut keys));
+        let failures = Arc::new(Mutex::new(failures));
+        for request in &mut requests {
+            request.failures = Some(failures.clone());
+        }
+        futures_util::future::join_all(spawn_loads(&context.host, requests)).await;
+        tokio::task::yield_now().await;
+        for failure in failures.lock().drain(..) {
+            if failure.kind.is_postponement() {
+                keys.push(failure.key);
+            } else {
+                failed.push(failure);
+            }
+        }
+        if keys.is_empty() {
+            return failed;
+        }
+        sleep(with_jitter(POSTPONEMENT)).await;
     }
-    futures_util::future::join_all(spawn_loads(&context.host, requests)).await;
-    std::mem::take(&mut *postponed.lock())
 }
 
 /// Runs a warm query on a connection of its own. Its columns are the parts of keys.
