@@ -99,8 +99,9 @@ pub fn resend(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
 
 /// `CLUSTER REJOIN ticket`: the next command repeats a [polled read](larder_engine::session::PolledReads).
 pub fn rejoin(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
-    require_forwarder(cx)?;
+    let clients = require_forwarder(cx)?;
     let ticket = args.int()?;
+    cx.session.kind = SessionKind::Forwarder(ForwardedClients { returns_tickets: true, ..clients });
     if let Some(polled) = &mut cx.session.polled_reads {
         polled.rejoin(ticket as u64);
     }
