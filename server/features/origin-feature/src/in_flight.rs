@@ -1,7 +1,7 @@
 //! Loads from origins that are under way, and the reads that wait for them.
 //!
-//! A load holds the lease of its key, so whatever ends a lease makes it outdated. Its result is then not stored, and no
-//! further read joins it. A result that cannot be read from the store, such as an error, stays here for a short time.
+//! A load holds the lease of its key, so whatever ends a lease makes it outdated. Its result is then not stored, and
+//! further reads join it only while it is still queued. A result that cannot be read from the store, such as an error, stays here for a short time.
 
 use crate::HasOrigins;
 use larder_base::hash::ProcessHasher;
@@ -9,8 +9,10 @@ use larder_engine::Engine;
 use larder_engine::clients::Client;
 use larder_engine::session::Awaited;
 use larder_origin::{LoadError, Loaded, Readers, Source};
+use larder_store::Key;
 use parking_lot::Mutex;
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
@@ -21,6 +23,7 @@ const KEPT_MAX: usize = 20_000;
 pub struct OriginLoad {
     pub source: Arc<Source>,
     pub key: Box<[u8]>,
+    pub key_hash: u64,
     pub stripe: usize,
     /// The token of its lease.
     pub token: u64,
@@ -72,17 +75,27 @@ impl Awaited for OriginLoad {
     }
 }
 
-/// The loads by their tokens.
 #[derive(Default)]
-pub struct OriginLoads(Mutex<HashMap<u64, Arc<OriginLoad>, ProcessHasher>>);
+pub struct OriginLoads {
+    by_token: Mutex<HashMap<u64, Arc<OriginLoad>, ProcessHasher>>,
+    /// The newest load of each key that has not ended, by the key's hash.
+    newest: Mutex<HashMap<u64, Arc<OriginLoad>, ProcessHasher>>,
+}
 
 impl OriginLoads {
     pub fn add(&self, load: Arc<OriginLoad>) {
-        self.0.lock().insert(load.token, load);
+        self.newest.lock().insert(load.key_hash, load.clone());
+        self.by_token.lock().insert(load.token, load);
     }
 
     pub fn find(&self, token: u64) -> Option<Arc<OriginLoad>> {
-        self.0.lock().get(&token).cloned()
+        self.by_token.lock().get(&token).cloned()
+    }
+
+    /// The newest load of a key that has not ended, even if it is outdated.
+    pub fn newest_of(&self, source: &Arc<Source>, key: Key<'_>) -> Option<Arc<OriginLoad>> {
+        let load = self.newest.lock().get(&key.place.hash).cloned()?;
+        (Arc::ptr_eq(&load.source, source) && *load.key == *key.bytes).then_some(load)
     }
 }
 
@@ -95,7 +108,12 @@ pub fn is_current(engine: &Engine, load: &OriginLoad) -> bool {
 /// Ends a load. The caller then calls [`OriginLoad::wake_readers`]. Others may get the result for `keep_ms`.
 pub fn end_origin_load(engine: &Engine, load: &OriginLoad, result: Result<Loaded, LoadError>, keep_ms: u64) {
     load.end.get_or_init(|| (result, engine.clock.steady_ms() + keep_ms));
-    let loads = &engine.loads().0;
+    if let Entry::Occupied(newest) = engine.loads().newest.lock().entry(load.key_hash)
+        && newest.get().token == load.token
+    {
+        newest.remove();
+    }
+    let loads = &engine.loads().by_token;
     if keep_ms == 0 || loads.lock().len() > KEPT_MAX {
         loads.lock().remove(&load.token);
         remove_lease_of(engine, load);
@@ -105,7 +123,7 @@ pub fn end_origin_load(engine: &Engine, load: &OriginLoad, result: Result<Loaded
 /// Removes the results whose time is over.
 pub fn remove_obsolete(engine: &Engine) {
     let now_ms = engine.clock.steady_ms();
-    let obsolete: Vec<_> = engine.loads().0.lock().extract_if(|_, load| load.is_obsolete(now_ms)).collect();
+    let obsolete: Vec<_> = engine.loads().by_token.lock().extract_if(|_, load| load.is_obsolete(now_ms)).collect();
     obsolete.iter().for_each(|(_, load)| remove_lease_of(engine, load));
 }
 

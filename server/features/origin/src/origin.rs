@@ -275,6 +275,9 @@ impl Origin {
         }
         let may_retry =
             || !readers::are_all_gone(loads) && self.admission.lock().health.may_retry(&attempt, Instant::now());
+        for load in loads {
+            load.readers.note_sending();
+        }
         let mut retries = 0;
         let (result, hold) = loop {
             load.source.count(|counts| &counts.requests);

@@ -23,6 +23,7 @@ struct ReaderState {
     last_seen: Instant,
     polled_until: Instant,
     is_closed: bool,
+    is_sent: bool,
 }
 
 impl ReaderState {
@@ -33,15 +34,38 @@ impl ReaderState {
 
 impl Readers {
     pub(crate) fn new(now: Instant) -> Readers {
-        Readers(watch::Sender::new(ReaderState { count: 1, last_seen: now, polled_until: now, is_closed: false }))
+        Readers(watch::Sender::new(ReaderState {
+            count: 1,
+            last_seen: now,
+            polled_until: now,
+            is_closed: false,
+            is_sent: false,
+        }))
     }
 
     /// Adds a reader. Returns `false` if the load is closed.
     pub fn join(&self) -> bool {
+        self.join_if(|state| !state.is_closed)
+    }
+
+    /// Like [`Readers::join`], but only if the origin has not been asked yet. The result then has every change up to now.
+    pub fn join_if_unsent(&self) -> bool {
+        self.join_if(|state| !state.is_closed && !state.is_sent)
+    }
+
+    /// It must precede the first request to the origin.
+    pub(crate) fn note_sending(&self) {
+        self.0.send_if_modified(|state| {
+            state.is_sent = true;
+            false
+        });
+    }
+
+    fn join_if(&self, is_allowed: impl FnOnce(&ReaderState) -> bool) -> bool {
         let mut has_joined = false;
         self.0.send_if_modified(|state| {
             let was_gone = state.is_gone();
-            has_joined = !state.is_closed;
+            has_joined = is_allowed(state);
             state.count += u64::from(has_joined);
             was_gone
         });

@@ -73,6 +73,25 @@ fn a_write_or_an_invalidation_wins_over_a_load() {
 }
 
 #[test]
+fn the_readers_of_a_key_that_keeps_changing_share_its_queued_load() {
+    let (web, mut node) = WebServer::with_node(&["connections = 1"]);
+    let mut readers = Vec::from_iter((0..20).map(|_| node.connect()));
+    web.hold();
+    for (at, reader) in readers.iter_mut().enumerate() {
+        web.respond(200, &[], &format!("v{at}"));
+        node.call("DEL p:1");
+        reader.send("GET p:1");
+        wait_for_reply(&mut node, "CACHE.STATS p:", &format!(r#"*"waits", {},*"#, at + 1));
+        web.wait_for_requests(1);
+    }
+    assert_eq!(stat(&mut node, "pending"), 2);
+    web.release();
+    readers[0].expect("v0");
+    readers[1..].iter_mut().for_each(|reader| reader.expect("v19"));
+    assert_eq!(web.requests(), 2);
+}
+
+#[test]
 fn stale_values_are_served_during_a_load() {
     for fields in
         [["stale-while-revalidate = '1h'", "soft-timeout = '1h'"], ["stale-if-error = '1h'", "soft-timeout = '50ms'"]]

@@ -85,15 +85,21 @@ fn current(cx: &mut Ctx<'_>, key: Key<'_>) -> Option<Arc<OriginLoad>> {
 /// `None` if the origin cannot have the key.
 type StartResult = Result<Option<Arc<OriginLoad>>, LoadError>;
 
-/// The current load of a key, or a new one. The caller becomes one of its [readers](larder_origin::Readers).
+/// The current load of a key, an outdated one that is still queued, or a new one. The caller becomes one of its [readers](larder_origin::Readers).
 pub(super) fn join(
     cx: &mut Ctx<'_>,
     key: Key<'_>,
     source: &Arc<Source>,
     requests: &mut Vec<LoadRequest>,
 ) -> StartResult {
-    match current(cx, key) {
-        Some(load) if load.readers.join() => Ok(Some(load)),
+    if let Some(load) = current(cx, key)
+        && load.readers.join()
+    {
+        return Ok(Some(load));
+    }
+    // Otherwise a key that keeps changing would fill the queue with a load for each change.
+    match cx.engine.loads().newest_of(source, key) {
+        Some(load) if load.readers.join_if_unsent() => Ok(Some(load)),
         _ => start(cx, key, source, requests),
     }
 }
@@ -114,6 +120,7 @@ pub(super) fn start(
     let load = Arc::new(OriginLoad {
         source: source.clone(),
         key: key.bytes.into(),
+        key_hash: key.place.hash,
         stripe: key.place.stripe(),
         token: request.token,
         tags,
