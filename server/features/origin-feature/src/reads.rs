@@ -417,6 +417,7 @@ fn note_reply(cx: &mut Ctx<'_>, key: Key<'_>, answer: &Answer) {
         (_, waited_ms) => count_miss(cx, key, waited_ms.unwrap_or(0)),
     }
     if matches!(answer, Answer::Loaded(_)) && cx.session.tracking.is_some() {
-        soft_expiry::invalidate_when_stale(engine, key.bytes, now, now);
+        // The value may be outdated already, so the next tick ends the copy.
+        soft_expiry::invalidate_when_stale(engine, key.bytes, now + 1, now);
     }
 }
