@@ -78,11 +78,15 @@ fn a_restarted_node_disconnects_the_clients_that_came_before_it_knew_of_a_passwo
     cluster.kill(2);
     let mut admin = cluster.client(0);
     admin.check("ACL SETUSER default resetpass >secret", "OK");
-    (0..2).for_each(|node| cluster.pause(node));
+    for node in 0..2 {
+        cluster.pause(node);
+    }
     cluster.run(2);
     let mut early = cluster.client(2);
     early.check("PING", "PONG");
-    (0..2).for_each(|node| cluster.resume(node));
+    for node in 0..2 {
+        cluster.resume(node);
+    }
     early.expect_closed();
     cluster.client(2).check_matches("PING", "NOAUTH *");
     // As in Redis, a client that came before the change stays logged in.
@@ -101,11 +105,15 @@ fn a_new_or_emptied_node_disconnects_the_clients_that_came_before_it_knew_of_a_p
             cluster.empty(node);
         }
         let others = cluster.running_nodes();
-        others.iter().for_each(|other| cluster.pause(*other));
+        for &other in &others {
+            cluster.pause(other);
+        }
         cluster.run(node);
         let mut early = cluster.client(node);
         early.check("PING", "PONG");
-        others.iter().for_each(|other| cluster.resume(*other));
+        for &other in &others {
+            cluster.resume(other);
+        }
         early.expect_closed();
         cluster.client(node).check_matches("PING", "NOAUTH *");
     }

@@ -80,7 +80,9 @@ fn a_forwarded_read_keeps_its_load_through_a_deletion_and_a_later_one_does_not_g
     owner.check("ACL SETUSER ada on nopass ~p:* +get", "OK");
     // Some of them share a connection to the owner.
     let mut readers = Vec::from_iter((0..8).map(|_| cluster.client((primary + 1) % 3)));
-    readers.iter_mut().for_each(|reader| wait_for_reply(reader, "AUTH ada any", "OK"));
+    for reader in &mut readers {
+        wait_for_reply(reader, "AUTH ada any", "OK");
+    }
     web.hold();
     for (at, reader) in readers.iter_mut().enumerate() {
         web.respond(200, &["cache-control: no-store"], &format!("v{at}"));
@@ -107,7 +109,9 @@ fn the_local_and_forwarded_misses_of_a_pipeline_load_together() {
     send_all(&mut client, (0..30).map(|id| format!("GET p:{id}")));
     wait_for_stat(&mut admin, "requests", local as u64);
     web.release();
-    (0..30).for_each(|id| client.expect(&format!("/{id}")));
+    for id in 0..30 {
+        client.expect(&format!("/{id}"));
+    }
     assert_eq!(web.requests(), 30);
 }
 

@@ -87,7 +87,9 @@ fn the_readers_of_a_key_that_keeps_changing_share_its_queued_load() {
     assert_eq!(stat(&mut node, "pending"), 2);
     web.release();
     readers[0].expect("v0");
-    readers[1..].iter_mut().for_each(|reader| reader.expect("v19"));
+    for reader in &mut readers[1..] {
+        reader.expect("v19");
+    }
     assert_eq!(web.requests(), 2);
 }
 
