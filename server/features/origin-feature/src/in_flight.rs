@@ -78,13 +78,13 @@ impl Awaited for OriginLoad {
 #[derive(Default)]
 pub struct OriginLoads {
     by_token: Mutex<HashMap<u64, Arc<OriginLoad>, ProcessHasher>>,
-    /// The newest load of each key that has not ended, by the key's hash.
-    newest: Mutex<HashMap<u64, Arc<OriginLoad>, ProcessHasher>>,
+    /// The newest load of each key that has not ended, by the key's database and hash.
+    newest: Mutex<HashMap<(usize, u64), Arc<OriginLoad>, ProcessHasher>>,
 }
 
 impl OriginLoads {
     pub fn add(&self, load: Arc<OriginLoad>) {
-        self.newest.lock().insert(load.key_hash, load.clone());
+        self.newest.lock().insert((load.source.db, load.key_hash), load.clone());
         self.by_token.lock().insert(load.token, load);
     }
 
@@ -94,7 +94,7 @@ impl OriginLoads {
 
     /// The newest load of a key that has not ended, even if it is outdated.
     pub fn newest_of(&self, source: &Arc<Source>, key: Key<'_>) -> Option<Arc<OriginLoad>> {
-        let load = self.newest.lock().get(&key.place.hash).cloned()?;
+        let load = self.newest.lock().get(&(source.db, key.place.hash)).cloned()?;
         (Arc::ptr_eq(&load.source, source) && *load.key == *key.bytes).then_some(load)
     }
 }
@@ -108,7 +108,7 @@ pub fn is_current(engine: &Engine, load: &OriginLoad) -> bool {
 /// Ends a load. The caller then calls [`OriginLoad::wake_readers`]. Others may get the result for `keep_ms`.
 pub fn end_origin_load(engine: &Engine, load: &OriginLoad, result: Result<Loaded, LoadError>, keep_ms: u64) {
     load.end.get_or_init(|| (result, engine.clock.steady_ms() + keep_ms));
-    if let Entry::Occupied(newest) = engine.loads().newest.lock().entry(load.key_hash)
+    if let Entry::Occupied(newest) = engine.loads().newest.lock().entry((load.source.db, load.key_hash))
         && newest.get().token == load.token
     {
         newest.remove();

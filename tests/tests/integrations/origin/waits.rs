@@ -1,7 +1,7 @@
 //! What happens while a load is under way: other readers, pipelines, writes and limits.
 
 use crate::origin::web_server::WebServer;
-use crate::origin::{WAIT_MAX, check_failure, send_all, stat, wait_for_reply, wait_for_stat};
+use crate::origin::{WAIT_MAX, check_failure, send_all, start, stat, wait_for_reply, wait_for_stat};
 use larder_tests::{Node, free_address, wait_long};
 use std::collections::VecDeque;
 use std::io::{Read, Write};
@@ -91,6 +91,32 @@ fn the_readers_of_a_key_that_keeps_changing_share_its_queued_load() {
         reader.expect("v19");
     }
     assert_eq!(web.requests(), 2);
+}
+
+#[test]
+fn a_changing_key_has_one_queued_load_in_each_database() {
+    let web = WebServer::start();
+    let mut file = format!("[origin.web]\nurl = 'http://{}'\nconnections = 1\ntimeout = '5m'\n", web.address);
+    for db in 0..2 {
+        file += &format!("[[rule]]\npattern = 'p:{{id}}'\norigin = 'web'\npath = '/{db}/{{id}}'\ndatabase = {db}\n");
+    }
+    let mut node = start(&web.folder.write("origins.toml", &file));
+    let mut first = node.connect();
+    web.hold();
+    first.send("GET p:0");
+    web.wait_for_requests(1);
+    let mut readers = Vec::from_iter((0..10).map(|_| node.connect()));
+    for (at, reader) in readers.iter_mut().enumerate() {
+        reader.check(&format!("SELECT {}", at % 2), "OK");
+        reader.call("DEL p:1");
+        reader.send("GET p:1");
+        wait_for_reply(&mut node, "CACHE.STATS p:", &format!(r#"*"waits", {},*"#, at + 2));
+    }
+    web.release();
+    for (at, reader) in readers.iter_mut().enumerate() {
+        reader.expect(&format!("/{}/1", at % 2));
+    }
+    assert_eq!(web.requests(), 3);
 }
 
 #[test]
