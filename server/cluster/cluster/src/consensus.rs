@@ -375,6 +375,17 @@ impl Consensus {
         Ok(self.pending.take().map(|(ready, durable)| self.finish_step(ready, durable)))
     }
 
+    /// Writes the commit index, so that after a restart the entries that are applied now are applied before any message
+    /// arrives. Raft does not need that. Call it between steps.
+    ///
+    /// # Errors
+    ///
+    /// That of `save`.
+    pub fn save_commit<E>(&self, save: impl FnOnce(&JournalWrite) -> Result<(), E>) -> Result<(), E> {
+        let hard_state = Some(self.node.store().hard_state().clone());
+        save(&JournalWrite { snapshot: None, entries: Vec::new(), hard_state })
+    }
+
     fn save_compaction<E>(&mut self, save: &mut impl FnMut(&JournalWrite) -> Result<(), E>) -> Result<(), E> {
         let log = self.node.store();
         let Some(snapshot) = self.compaction.take() else { return Ok(()) };

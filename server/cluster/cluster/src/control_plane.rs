@@ -571,8 +571,14 @@ impl<D: Disk> ControlPlane<D> {
         if let Some(restored) = output.restore {
             self.restore(restored.index, &restored.state)?;
         }
+        let users = (!output.committed.is_empty()).then(|| self.topology.users().clone());
         for entry in output.committed {
             self.apply(entry)?;
+        }
+        // A restarted node must not be without a password until it reaches the others. If the disk is full, the next entry
+        // brings the commit index.
+        if users.is_some_and(|users| users != *self.topology.users()) {
+            _ = self.consensus.save_commit(|durable| self.journal.save(durable));
         }
         for (ticket, outcome) in output.outcomes {
             self.settle(ticket.0, outcome);

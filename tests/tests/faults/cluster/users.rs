@@ -56,18 +56,19 @@ fn a_restarted_node_has_the_users_for_its_first_client() {
     let _permit = side_by_side();
     let mut cluster = Cluster::start(3, &[("--cluster-replicas", "0")]);
     cluster.client(0).check_all(&["ACL SETUSER alice on >pw +@all", "ACL SETUSER default resetpass >secret"], "OK");
-    // A node's log shows a change as committed once another follows. The next test covers the last one.
-    let mut admin = cluster.client(0);
-    admin.check_all(&["AUTH secret", "ACL SETUSER last on nopass"], "OK");
     cluster.wait_until("all have the users", |cluster| {
-        (0..3).all(|node| cluster.client(node).text("AUTH last x") == "OK")
+        (0..3).all(|node| cluster.client(node).text("PING").starts_with("NOAUTH"))
     });
     for node in 0..3 {
         cluster.kill(node);
+    }
+    // Each starts alone, so only its own log can tell it.
+    for node in 0..3 {
         cluster.run(node);
         let mut client = cluster.client(node);
         client.check_matches("PING", "NOAUTH *");
         client.check("AUTH alice pw", "OK");
+        cluster.kill(node);
     }
 }
 
