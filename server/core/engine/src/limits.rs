@@ -40,6 +40,7 @@ impl CollectionLimits {
     pub fn of_loaded(&self) -> rdb::RdbLimits {
         rdb::RdbLimits {
             reads_newer: self.0.rdb_version_check() == RdbVersionCheck::Relaxed,
+            bitmap_bytes_max: usize::MAX,
             hash: self.of_hash(),
             list: self.of_list(),
             set: self.of_set(),

@@ -220,7 +220,9 @@ pub struct SnapshotLoader {
 
 impl SnapshotLoader {
     pub fn new(engine: &Engine, keeps_expired: bool) -> SnapshotLoader {
-        let reader = FileReader::new(engine.limits.of_loaded());
+        let mut limits = engine.limits.of_loaded();
+        limits.bitmap_bytes_max = engine.store.value_bytes_max();
+        let reader = FileReader::new(limits);
         let (made_s, id, offset, db, metadata, findings) = Default::default();
         SnapshotLoader {
             reader,

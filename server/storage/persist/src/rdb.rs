@@ -127,6 +127,8 @@ pub enum RdbValue {
 pub struct RdbLimits {
     /// Whether to read versions that are too new, as far as all their parts are known.
     pub reads_newer: bool,
+    /// The longest string that a compressed bitmap may become. A few bytes can stand for 512 MiB.
+    pub bitmap_bytes_max: usize,
     pub hash: hash::HashLimits,
     pub list: list::ListLimits,
     pub set: set::SetLimits,
@@ -139,6 +141,7 @@ impl Default for RdbLimits {
     fn default() -> RdbLimits {
         RdbLimits {
             reads_newer: true,
+            bitmap_bytes_max: usize::MAX,
             hash: hash::HashLimits { entries_max: 512, value_max: 64 },
             list: list::ListLimits::new(-2),
             set: set::SetLimits { ints_max: 512, entries_max: 128, value_max: 64 },

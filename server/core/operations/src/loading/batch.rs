@@ -320,6 +320,21 @@ mod tests {
         (client, result.err().map(|error| error.to_string()), loaded.keys)
     }
 
+    #[test]
+    fn a_bitmap_beyond_the_memory_limit_is_skipped_and_evicts_nothing() {
+        // The key `a`, and a compressed bitmap `b` of 100 MB without a set bit.
+        let mut bytes = b"REDIS0017\x00\x01a\x01v\x21\x01b\x80\x05\xf5\xe1\x00\x08\0\0\0\0\0\0\0\0".to_vec();
+        bytes.extend(FileChecksum::default().end(false));
+        let path = std::env::temp_dir().join(format!("larder-bitmap-{}.rdb", std::process::id()));
+        std::fs::write(&path, bytes).unwrap();
+        let mut client = TestClient::new();
+        client.check("CONFIG SET maxmemory 64mb", "+OK");
+        let (result, loaded) = loading::load(&client.node, &path, false, &mut |_, _| ());
+        std::fs::remove_file(&path).unwrap();
+        assert_eq!((result.is_ok(), loaded.keys, loaded.unsupported), (true, 1, 1));
+        client.check("KEYS *", "*1 $1 a");
+    }
+
     /// Checks that the node has the keys below `count`, and no others.
     fn assert_keys(client: &mut TestClient, count: usize) {
         client.check("DBSIZE", &format!(":{count}"));

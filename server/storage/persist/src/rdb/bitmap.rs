@@ -13,9 +13,9 @@ use roaring::RoaringTreemap;
 /// The longest string.
 const BYTES_MAX: u64 = 512 << 20;
 
-pub(super) fn load(reader: &mut RdbReader<'_>) -> RdbResult<Vec<u8>> {
+pub(super) fn load(reader: &mut RdbReader<'_>, bytes_max: usize) -> RdbResult<Vec<u8>> {
     let (bytes, encoded) = (reader.length()?, reader.string()?);
-    if bytes > BYTES_MAX {
+    if bytes > BYTES_MAX.min(bytes_max as u64) {
         return Err(RdbValueError::Unsupported(UnsupportedType::LongBitmap));
     }
     let mut rest = &encoded[..];
@@ -49,7 +49,7 @@ mod tests {
         positions.serialize_into(&mut encoded).unwrap();
         push_length(&mut body, bytes);
         push_string(&mut body, &encoded, true);
-        load(&mut RdbReader::new(&body, 17))
+        load(&mut RdbReader::new(&body, 17), usize::MAX)
     }
 
     #[test]

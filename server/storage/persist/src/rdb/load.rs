@@ -34,7 +34,7 @@ impl RdbReader<'_> {
             return Ok(RdbValue::String(self.string()?.into_owned()));
         }
         if kind == value_type::BITMAP && self.version() < VERSION_VALKEY {
-            return bitmap::load(self).map(RdbValue::String);
+            return bitmap::load(self, limits.bitmap_bytes_max).map(RdbValue::String);
         }
         self.object(kind, limits).map(RdbValue::Object)
     }

@@ -11,7 +11,7 @@ pub enum UnsupportedType {
     PathHash,
     /// A set whose members expire, since Redis 8.12. Without their expiries, they would be served for too long.
     ExpiringSet,
-    /// A compressed bitmap that no string can hold, since Redis 8.12.
+    /// A compressed bitmap that is too long for a string or for the memory limit, since Redis 8.12.
     LongBitmap,
     /// A value of a module. Redis also stores vector sets like this.
     Module(ModuleType),
@@ -23,7 +23,7 @@ impl fmt::Display for UnsupportedType {
             UnsupportedType::Array => f.write_str("type array"),
             UnsupportedType::PathHash => f.write_str("type path hash"),
             UnsupportedType::ExpiringSet => f.write_str("type set with expiring members"),
-            UnsupportedType::LongBitmap => f.write_str("type bitmap beyond 512 MiB"),
+            UnsupportedType::LongBitmap => f.write_str("type bitmap beyond 512 MiB or maxmemory"),
             UnsupportedType::Module(module) => write!(f, "module type {module}"),
         }
     }
