@@ -337,6 +337,8 @@ pub enum SettingValueError {
     Site(SiteSettingError),
     #[error("Invalid event class character. Use 'Ag$lshzxeKEtmdnoc'.")]
     Events,
+    #[error("the subkey notifications of Redis 8.8 are not supported. Remove the letters S, T, I and V")]
+    SubkeyEvents,
     #[error("Invalid latency-tracking-info-percentiles parameters")]
     Percentile,
     #[error("latency-tracking-info-percentiles parameters should sit between [0.0,100.0]")]
@@ -497,7 +499,9 @@ fn a_user(words: &[&str]) -> Result<SettingValue, SettingValueError> {
 }
 
 fn events(word: &str) -> Result<SettingValue, SettingValueError> {
-    let events = KeyspaceEvents::parse(word).ok_or(SettingValueError::Events)?;
+    let has_only_subkeys = || KeyspaceEvents::parse(&word.replace(['S', 'T', 'I', 'V'], "")).is_some();
+    let error = || if has_only_subkeys() { SettingValueError::SubkeyEvents } else { SettingValueError::Events };
+    let events = KeyspaceEvents::parse(word).ok_or_else(error)?;
     Ok(SettingValue::Events(events))
 }
 
@@ -662,6 +666,7 @@ mod tests {
     #[test]
     fn event_errors_list_the_letters() {
         assert_eq!(check(SettingKind::Events, "KEA"), Ok("AKE".to_owned()));
+        assert!(refused(SettingKind::Events, "KEAS").contains("Remove the letters S,"));
         assert_eq!(refused(SettingKind::Events, "q"), "Invalid event class character. Use 'Ag$lshzxeKEtmdnoc'.");
     }
 

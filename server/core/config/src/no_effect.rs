@@ -190,7 +190,6 @@ const ACCEPTOR: &str = "A dedicated thread accepts connections.";
 const FOR_TESTS: &str = "Redis has it for its own tests.";
 const NO_EVICTION: &str = "Replicas keep all keys of their primary; lower maxmemory there.";
 const GOES_ON: &str = "A replicated or recorded command that fails is logged, and the node goes on.";
-const SLOW_ENTRY: &str = "An entry of the slow log has up to 32 arguments of 128 bytes.";
 const NO_CRASH_REPORT: &str = "A panic is caught and logged with the command's name, and the client gets an error.";
 const NO_PROCESS_TITLE: &str = "The process keeps its title.";
 
@@ -290,8 +289,6 @@ pub(super) const NO_EFFECT: &[Setting] = &[
     ignored("max-new-tls-connections-per-cycle", whole(1, 1, 1000), ACCEPTOR),
     ignored("repl-rdb-channel", switch(true), "A full resync uses one connection.").unlisted(),
     ignored("replica-full-sync-buffer-limit", bytes(0, 0), "The primary buffers the writes during a full resync."),
-    unsupported("slowlog-entry-max-argc", whole(32, 2, INT), SLOW_ENTRY),
-    unsupported("slowlog-entry-max-string-len", whole(128, 1, LONG), SLOW_ENTRY),
     ignored("key-load-delay", whole(0, i32::MIN as i64, INT), FOR_TESTS).unlisted(),
     ignored("lazyexpire-nested-arbitrary-keys", switch(true), FOR_TESTS).unlisted(),
     ignored("loading-process-events-interval-bytes", whole(524_288, 1024, INT), "A dedicated thread loads the data.")

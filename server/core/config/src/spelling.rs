@@ -29,6 +29,10 @@ pub fn canonical(row: &Setting, args: &[String]) -> Vec<String> {
                 |word: &String| if word.eq_ignore_ascii_case("failover") { "default".to_owned() } else { word.clone() };
             args.iter().map(known).collect()
         }
+        // Valkey 9.2 also names a method. Larder reads those files, and compresses its own as Redis does.
+        ("rdbcompression", _, [method]) if ["lzf", "lz4", "zstd"].contains(&method.to_ascii_lowercase().as_str()) => {
+            vec!["yes".to_owned()]
+        }
         (_, SettingKind::Switch { .. }, [word]) => vec![switch(word).to_owned()],
         (
             _,
@@ -116,6 +120,7 @@ mod tests {
             ("loglevel", "info", "notice"),
             ("loglevel", "Verbose", "Verbose"),
             ("logfile", "stdout", ""),
+            ("rdbcompression", "zstd", "yes"),
             ("logfile", "stdout.log", "stdout.log"),
             ("replicaof", "127.0.0.1:6399", "127.0.0.1 6399"),
             ("replicaof", "[::1]:6399", "::1 6399"),

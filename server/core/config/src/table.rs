@@ -230,7 +230,7 @@ settings! {
     /// Which snapshots and DUMP payloads are read: all whose parts are known, or with `strict` only those in known
     /// versions of the format.
     rdb_version_check: RdbVersionCheck = persistence("rdb-version-check", choice("relaxed", RdbVersionCheck::NAMES)),
-    /// Compress long strings in snapshots and DUMP, which takes CPU time.
+    /// Compress long strings in snapshots and DUMP, which takes CPU time. Valkey's `lzf`, `lz4` and `zstd` mean `yes`.
     rdbcompression: bool = persistence("rdbcompression", switch(true)),
     /// End snapshots with a checksum.
     rdbchecksum: bool = persistence("rdbchecksum", switch(true)).restart(),
@@ -350,6 +350,10 @@ settings! {
         clients("busy-reply-threshold", timed(SettingUnit::Millis, 5000, 0, LONG)).alias(&["lua-time-limit"]),
     /// The maximum number of entries in the slow log.
     slowlog_max_len: u64 = watch("slowlog-max-len", whole(128, 0, LONG)).alias(&["commandlog-slow-execution-max-len"]),
+    /// The most arguments that an entry of the slow log shows.
+    slowlog_entry_max_argc: u64 = watch("slowlog-entry-max-argc", whole(32, 2, INT)),
+    /// The most bytes that it shows of each argument.
+    slowlog_entry_max_string_len: u64 = watch("slowlog-entry-max-string-len", whole(128, 1, LONG)),
     /// The minimum size in bytes of the requests that COMMANDLOG lists as large-request; -1 lists none.
     commandlog_request_larger_than: i64 = watch("commandlog-request-larger-than", whole(1_048_576, -1, LONG)),
     /// The minimum size in bytes of the replies that COMMANDLOG lists as large-reply; -1 lists none.

@@ -1,6 +1,7 @@
 //! The settings that requests read, in the units that they need.
 
 use larder_config::{LiveSettings, OutputLimit};
+use larder_observe::slowlog::SlowLogLimits;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -77,8 +78,13 @@ impl Tuning {
         self.settings.slowlog_log_slower_than().is_some_and(|threshold| Duration::from_micros(micros) >= threshold)
     }
 
-    pub fn slowlog_len_max(&self) -> usize {
-        self.settings.slowlog_max_len() as usize
+    /// The limits of a log of commands with this many entries.
+    pub fn command_log_limits(&self, entries: u64) -> SlowLogLimits {
+        SlowLogLimits {
+            entries: entries as usize,
+            args: self.settings.slowlog_entry_max_argc() as usize,
+            arg_bytes: self.settings.slowlog_entry_max_string_len() as usize,
+        }
     }
 
     /// Events that take this many milliseconds are recorded by the latency monitor; 0 turns it off.

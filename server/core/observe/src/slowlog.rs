@@ -4,11 +4,14 @@
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 
-/// The maximum number of arguments in an entry.
-const ARGS_MAX: usize = 32;
-
-/// The maximum number of bytes of an argument.
-const ARG_BYTES_MAX: usize = 128;
+/// How much a log keeps.
+#[derive(Clone, Copy)]
+pub struct SlowLogLimits {
+    pub entries: usize,
+    /// The arguments of an entry, including the command's name and a note on those that are left out. At least 2.
+    pub args: usize,
+    pub arg_bytes: usize,
+}
 
 /// A slow command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,10 +39,10 @@ struct SlowLogEntries {
 }
 
 impl SlowLog {
-    /// Adds a command, and removes the oldest entries beyond `len_max`.
+    /// Adds a command, and removes the oldest entries beyond the limit.
     pub fn add<'a>(
         &self,
-        len_max: usize,
+        limits: SlowLogLimits,
         time_s: u64,
         amount: u64,
         words: impl ExactSizeIterator<Item = &'a [u8]>,
@@ -47,10 +50,10 @@ impl SlowLog {
         client: Vec<u8>,
     ) {
         let mut log = self.0.lock();
-        let entry = SlowLogEntry { id: log.next_id, time_s, amount, args: shorten(words), address, client };
+        let entry = SlowLogEntry { id: log.next_id, time_s, amount, args: shorten(words, limits), address, client };
         log.next_id += 1;
         log.entries.push_front(entry);
-        log.entries.truncate(len_max);
+        log.entries.truncate(limits.entries);
     }
 
     /// The newest entries, up to `count`.
@@ -71,22 +74,22 @@ impl SlowLog {
     }
 }
 
-fn shorten<'a>(words: impl ExactSizeIterator<Item = &'a [u8]>) -> Vec<Vec<u8>> {
+fn shorten<'a>(words: impl ExactSizeIterator<Item = &'a [u8]>, limits: SlowLogLimits) -> Vec<Vec<u8>> {
     let count = words.len();
-    let kept = if count > ARGS_MAX { ARGS_MAX - 1 } else { count };
-    let mut short: Vec<Vec<u8>> = words.take(kept).map(shorten_arg).collect();
+    let kept = if count > limits.args { limits.args - 1 } else { count };
+    let mut short: Vec<Vec<u8>> = words.take(kept).map(|word| shorten_arg(word, limits.arg_bytes)).collect();
     if count > kept {
         short.push(format!("... ({} more arguments)", count - kept).into_bytes());
     }
     short
 }
 
-fn shorten_arg(word: &[u8]) -> Vec<u8> {
-    if word.len() <= ARG_BYTES_MAX {
+fn shorten_arg(word: &[u8], bytes_max: usize) -> Vec<u8> {
+    if word.len() <= bytes_max {
         return word.to_vec();
     }
-    let mut short = word[..ARG_BYTES_MAX].to_vec();
-    short.extend_from_slice(format!("... ({} more bytes)", word.len() - ARG_BYTES_MAX).as_bytes());
+    let mut short = word[..bytes_max].to_vec();
+    short.extend_from_slice(format!("... ({} more bytes)", word.len() - bytes_max).as_bytes());
     short
 }
 
@@ -95,7 +98,8 @@ mod tests {
     use super::*;
 
     fn add(log: &SlowLog, words: &[&[u8]]) {
-        log.add(3, 1, 20_000, words.iter().copied(), "127.0.0.1:1".into(), Vec::new());
+        let limits = SlowLogLimits { entries: 3, args: 32, arg_bytes: 128 };
+        log.add(limits, 1, 20_000, words.iter().copied(), "127.0.0.1:1".into(), Vec::new());
     }
 
     #[test]

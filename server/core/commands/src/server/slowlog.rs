@@ -183,6 +183,16 @@ mod tests {
     }
 
     #[test]
+    fn settings_limit_the_arguments_of_an_entry() {
+        let mut client = client();
+        client.call_all(&["CONFIG SET slowlog-entry-max-argc 3 slowlog-entry-max-string-len 4"]);
+        client.call_all(&["CONFIG SET commandlog-request-larger-than 0", "RPUSH abcdefgh b c d e"]);
+        let entry = client.run("COMMANDLOG GET 1 large-request").replace("\r\n", " ");
+        let expected = "*3 $22 RPUS... (1 more bytes) $22 abcd... (4 more bytes) $22 ... (4 more arguments)";
+        assert!(entry.contains(expected), "{entry}");
+    }
+
+    #[test]
     fn requests_and_replies_from_a_megabyte_on_are_logged() {
         let mut client = client();
         let value = vec![b'x'; 1 << 20];

@@ -55,7 +55,7 @@ impl Call<'_> {
                 let address = session.client.address.to_string();
                 let words = gate::redacted(info, self.words);
                 log.add(
-                    len_max as usize,
+                    engine.tuning.command_log_limits(len_max),
                     self.context.now_ms / 1000,
                     bytes,
                     words,
@@ -75,7 +75,7 @@ impl Call<'_> {
             let address = session.client.address.to_string();
             let name = session.client.names().name;
             self.engine.slowlog.add(
-                tuning.slowlog_len_max(),
+                tuning.command_log_limits(self.engine.settings.slowlog_max_len()),
                 self.context.now_ms / 1000,
                 micros,
                 gate::redacted(info, self.words),
