@@ -4,7 +4,7 @@ use super::Call;
 use larder_base::ticks::Ticks;
 use larder_engine::Engine;
 use larder_engine::command_info::CommandInfo;
-use larder_engine::session::Session;
+use larder_engine::session::{Session, SessionKind};
 
 /// Measures calls of one command together, since reading the clock takes a twentieth of a short command's time.
 ///
@@ -75,6 +75,10 @@ impl CommandTimer {
         let stats = engine.stats.worker(session.worker);
         stats.commands.add(calls);
         session.client.commands.add(calls);
+        // The old owner of a moving slot has counted these writes. Summed over a cluster, each call counts once.
+        if matches!(session.kind, SessionKind::SlotImport) {
+            return nanos;
+        }
         let counters = stats.of(info.stats_index);
         counters.calls.add(calls);
         counters.nanos.add(nanos);
