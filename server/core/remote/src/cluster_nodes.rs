@@ -9,6 +9,8 @@ pub struct NodeStatus {
     pub id: String,
     /// `HOST:PORT`, as it is announced.
     pub address: String,
+    /// Its `cluster-announce-hostname`.
+    pub hostname: Option<String>,
     /// Whether it is the node that was asked.
     pub is_myself: bool,
     pub is_primary: bool,
@@ -34,6 +36,7 @@ impl NodeStatus {
         let mut node = NodeStatus {
             id: (*id).to_owned(),
             address: address.split('@').next().filter(|address| address.contains(':'))?.to_owned(),
+            hostname: address.split(',').nth(1).filter(|name| !name.is_empty()).map(str::to_owned),
             is_myself: has("myself"),
             is_primary: has("master"),
             is_up: !has("fail") && !has("fail?"),
@@ -57,6 +60,11 @@ impl NodeStatus {
             node.slots.push((first, last));
         }
         Some(node)
+    }
+
+    /// The address with the node's host name, if it has one.
+    pub(crate) fn named_address(&self) -> Option<String> {
+        Some(join_address(self.hostname.as_ref()?, self.address.rsplit_once(':')?.1))
     }
 
     pub fn slot_count(&self) -> u64 {

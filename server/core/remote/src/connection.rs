@@ -1,6 +1,6 @@
 //! A connection to one node, and its errors.
 
-use crate::{ConnectError, NodeStatus, SlotOwners};
+use crate::{ConnectError, NodeStatus, SlotOwners, host_of};
 use larder_base::info::Info;
 use larder_wire::connection::{self, Connection};
 use larder_wire::resp::Reply;
@@ -132,7 +132,29 @@ impl NodeConnection {
 
     /// The owners of the cluster's slots, as this node sees them.
     pub fn slot_owners(&mut self) -> Result<SlotOwners, NodeError> {
-        Ok(SlotOwners::of(&self.cluster_nodes()?, &self.address))
+        let mut nodes = self.cluster_nodes()?;
+        if self.prefers_hostnames(&nodes)? {
+            for node in &mut nodes {
+                if let Some(address) = node.named_address() {
+                    node.address = address;
+                }
+            }
+        }
+        Ok(SlotOwners::of(&nodes, &self.address))
+    }
+
+    /// Whether the cluster tells its clients to connect by host name, as with `cluster-preferred-endpoint-type hostname`.
+    fn prefers_hostnames(&mut self, nodes: &[NodeStatus]) -> Result<bool, NodeError> {
+        if nodes.iter().all(|node| node.named_address().is_none_or(|address| address == node.address)) {
+            return Ok(false);
+        }
+        let reply = self.io(|connection| connection.call(&["CLUSTER", "SLOTS"]))?;
+        let first_host = || reply.as_slice()?.first()?.as_slice()?.get(2)?.as_slice()?.first()?.as_bytes();
+        Ok(match first_host() {
+            Some(host) => nodes.iter().any(|node| node.hostname.as_ref().is_some_and(|name| name.as_bytes() == host)),
+            // The command is refused. The listed addresses are reachable if this connection uses one.
+            None => nodes.iter().all(|node| host_of(&node.address) != host_of(&self.address)),
+        })
     }
 
     /// The sorted addresses of the primaries that have slots, also of failed ones. There are none outside a cluster.

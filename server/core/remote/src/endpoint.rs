@@ -34,6 +34,7 @@ pub enum ConnectError {
 }
 
 /// How to connect to a server. It also applies to the other nodes of its cluster.
+#[derive(Clone)]
 pub struct Endpoint {
     /// `HOST:PORT` of the node that the user has named.
     pub address: String,
@@ -46,6 +47,7 @@ pub struct Endpoint {
 }
 
 /// The TLS of an [`Endpoint`].
+#[derive(Clone)]
 pub struct EndpointTls {
     config: Arc<ClientConfig>,
     /// The name to ask every node for, in place of the host in its address.
@@ -53,6 +55,7 @@ pub struct EndpointTls {
     source: TlsSource,
 }
 
+#[derive(Clone, Copy)]
 enum TlsSource {
     /// A refused certificate is reported at once, since the error can name the flags to check.
     Flags { needs_valid_host: bool },
