@@ -4,10 +4,15 @@ mod checks;
 mod clusters;
 mod copies;
 mod cutovers;
+mod limits;
+mod losses;
 mod memcached;
 mod outages;
+mod pauses;
+mod random_faults;
+mod writers;
 
-use larder_tests::{Node, WAIT_MAX, kill_with_test, program};
+use larder_tests::{Node, WAIT_MAX, kill_with_test, program, wait_until};
 use serde_json::Value;
 use std::fmt::Display;
 use std::io::{BufRead, BufReader, Write};
@@ -24,7 +29,11 @@ struct Importer {
 
 impl Importer {
     fn start(source: impl Display, target: impl Display, flags: &str) -> Importer {
-        let mut command = Command::new(program());
+        Importer::run(Command::new(program()), source, target, flags)
+    }
+
+    /// `command` starts the program, and gets the arguments.
+    fn run(mut command: Command, source: impl Display, target: impl Display, flags: &str) -> Importer {
         command.env_clear().args(["import", &source.to_string(), &target.to_string(), "--json"]);
         command.args(flags.split_whitespace()).stdin(Stdio::piped()).stdout(Stdio::piped());
         kill_with_test(&mut command);
@@ -42,22 +51,38 @@ impl Importer {
     /// Waits for the next event of a kind.
     #[track_caller]
     fn expect(&mut self, kind: &str) -> Value {
+        self.wait_for(kind).unwrap_or_else(|| panic!("no event {kind} has followed {:#?}", self.events))
+    }
+
+    /// Likewise. `None` if the importer ends first.
+    #[track_caller]
+    fn wait_for(&mut self, kind: &str) -> Option<Value> {
         let started = std::time::Instant::now();
         loop {
-            let line = self.lines.recv_timeout(WAIT_MAX).ok().filter(|_| started.elapsed() < 5 * WAIT_MAX);
-            let line = line.unwrap_or_else(|| panic!("no event {kind} has followed {:#?}", self.events));
+            let line = match self.lines.recv_timeout(WAIT_MAX) {
+                Ok(line) if started.elapsed() < 5 * WAIT_MAX => line,
+                Err(mpsc::RecvTimeoutError::Disconnected) => return None,
+                _ => panic!("no event {kind} has followed {:#?}", self.events),
+            };
             let event: Value = serde_json::from_str(&line).unwrap();
             if event["event"] != "progress" {
                 self.events.push(event.clone());
             }
             if event["event"] == kind {
-                return event;
+                return Some(event);
             }
         }
     }
 
+    /// An importer that has already ended tells why in its last event.
     fn press_enter(&mut self) {
-        self.child.stdin.as_mut().unwrap().write_all(b"\n").unwrap();
+        if let Some(input) = &mut self.child.stdin {
+            let _ = input.write_all(b"\n");
+        }
+    }
+
+    fn close_input(&mut self) {
+        self.child.stdin = None;
     }
 
     fn signal(&self, name: &str) {
@@ -116,6 +141,29 @@ fn run(node: &mut Node, commands: &[&str]) {
         let reply = node.call(command);
         assert!(!reply.is_error(), "{command}: {reply:?}");
     }
+}
+
+/// Runs a script without keys.
+#[track_caller]
+fn eval(node: &mut Node, script: &str) {
+    let reply = node.call_words(&["EVAL", script, "0"]);
+    assert!(!reply.is_error(), "{reply:?}");
+}
+
+/// Adds the user `mover` with these rules, and returns the URL with its login.
+fn user_url(node: &mut Node, rules: &str) -> String {
+    run(node, &[&format!("ACL SETUSER mover reset on >hush {rules}")]);
+    format!("redis://mover:hush@{}", node.address())
+}
+
+/// Makes a server the replica of another, and waits until that lists it.
+fn replicate(replica: &mut Node, primary: &mut Node) {
+    run(primary, &["CONFIG SET repl-diskless-sync-delay 0"]);
+    run(replica, &[&format!("REPLICAOF 127.0.0.1 {}", primary.address().port())]);
+    wait_until("the replica follows", || {
+        replica.info("master_link_status").as_deref() == Some("up")
+            && primary.info("slave0").is_some_and(|state| state.contains("state=online"))
+    });
 }
 
 /// Sets `key:0` and so on.

@@ -3,9 +3,9 @@
 use crate::feed::Feed;
 use crate::pair::Pair;
 use crate::side::{Request, Side, all_slots};
-use crate::transfer::{LARGE_BYTES, Transfer};
+use crate::transfer::Transfer;
 use crate::watch::Watch;
-use crate::{ImportError, Progress, pause};
+use crate::{ImportError, KeyProblem, Progress, large, pause, proof};
 use larder_base::memory::rounded;
 use larder_wire::resp::Reply;
 use std::collections::BTreeMap;
@@ -61,16 +61,13 @@ pub fn run(mut pair: Pair<'_>) -> Result<CheckReport, ImportError> {
 impl CheckReport {
     fn check_target(&mut self, pair: &mut Pair<'_>) -> Result<(), ImportError> {
         let keys = pair.target.key_count();
-        let is_empty = if keys == 0 || pair.job.replaces { Ok(()) } else { Err(ImportError::NotEmpty(keys)) };
-        // No server accepts this payload, so only the permission is tried.
-        let may_write = match pair.target.call_for(0, b"", &[b"RESTORE", b"", b"0", b"", b"REPLACE"]) {
-            Err(ImportError::Refused { reply, .. }) if reply.starts_with("ERR DUMP payload") => Ok(()),
-            restored => restored.map(drop),
-        };
-        let may_read = pair.source.call_for(0, b"", &[b"DUMP", b""]).map(drop);
-        for result in [pair.check_distinct(), is_empty, pair.check_databases(), may_read, may_write] {
+        let is_empty = if keys == 0 || pair.job.accepts_keys() { Ok(()) } else { Err(ImportError::NotEmpty(keys)) };
+        let may_pause = if self.can_pause { pause::check_sentinels(&mut pair.source) } else { Ok(()) };
+        for result in [pair.check_distinct(), is_empty, pair.check_databases(), proof::prove(pair, true), may_pause] {
             self.problems.extend(result.err().map(|error| error.to_string()));
         }
+        self.notes.extend(proof::way_back_obstacle(pair)?);
+        self.notes.extend(pair.caveats());
         Ok(())
     }
 
@@ -90,7 +87,9 @@ impl CheckReport {
             }
         }
         // The importer sends these itself, and does not need them.
-        lacking.retain(|name| !["CLIENT NO-TOUCH", "HPEXPIRETIME"].contains(&name.as_str()));
+        lacking.retain(|name| {
+            !["CLIENT NO-TOUCH", "HPEXPIRETIME", "CACHE.RULE LIST", "FT._LIST"].contains(&name.as_str())
+        });
         if !lacking.is_empty() {
             self.problems.push(format!("the target lacks commands that clients have used: {}", lacking.join(", ")));
         }
@@ -115,7 +114,7 @@ impl CheckReport {
                     Reply::Error(_) => String::new(),
                     _ => continue,
                 };
-                let size = size.filter(|_| pair.has_sizes).unwrap_or(0);
+                let size = if pair.sample.has_sizes { size.unwrap_or(0) } else { 0 };
                 self.keys += 1;
                 bytes += size;
                 kinds.entry(kind.clone()).or_insert_with(|| (0, key.clone())).0 += 1;
@@ -128,7 +127,7 @@ impl CheckReport {
             feed.finish_batch(batch);
             pair.pace(progress)?;
         }
-        self.bytes = pair.has_sizes.then_some(bytes);
+        self.bytes = pair.sample.has_sizes.then_some(bytes);
         for (kind, (keys, example)) in kinds.iter().filter(|(kind, _)| !COMMON_TYPES.contains(&kind.as_str())) {
             let example = example[..example.len().min(100)].escape_ascii();
             let command = MODULE_TYPES.iter().find(|(name, _)| name == kind).map(|(_, command)| command);
@@ -139,8 +138,20 @@ impl CheckReport {
                 self.problems.push(format!("keys of the type {kind} cannot be copied: {keys}, such as \"{example}\""));
             }
         }
-        if self.largest.first().is_some_and(|key| key.bytes >= LARGE_BYTES) {
-            let size = rounded(LARGE_BYTES);
+        self.check_largest(pair)
+    }
+
+    fn check_largest(&mut self, pair: &mut Pair<'_>) -> Result<(), ImportError> {
+        let limit = pair.read_bytes_max();
+        for LargeKey { bytes, database, key, .. } in self.largest.iter().filter(|key| key.bytes >= limit) {
+            let mut transfer = Transfer { pair, database: *database, watch: None, progress: Progress::default() };
+            if let large::Route::Impossible(problem @ KeyProblem::NoRoom { .. }) = transfer.route(key, *bytes)? {
+                let key = key[..key.len().min(100)].escape_ascii();
+                self.problems.push(format!("the key \"{key}\" cannot be copied: {problem}"));
+            }
+        }
+        if self.largest.first().is_some_and(|key| key.bytes >= limit) {
+            let size = rounded(limit);
             self.notes
                 .push(format!("keys above {size} that keep changing are copied during the pause, and lengthen it"));
         }
@@ -151,9 +162,10 @@ impl CheckReport {
         let Pair { source, target, .. } = pair;
         let saved = if target.nodes.is_larder() { 0 } else { source.sum("larder_compression_saved_bytes") };
         let needed = self.bytes.unwrap_or_else(|| source.sum("used_memory")) + saved;
+        let kept = if pair.job.merges { target.sum("used_memory") } else { 0 };
         let limit = target.sum("maxmemory");
-        if limit > 0 && needed > limit {
-            let (needed, limit) = (rounded(needed), rounded(limit));
+        if limit > 0 && needed + kept > limit {
+            let (needed, limit) = (rounded(needed + kept), rounded(limit));
             self.problems.push(format!("the keys take about {needed}, and the target's maxmemory is {limit}"));
         }
         let policy =

@@ -1,55 +1,83 @@
-//! The last step of a move.
+//! The last step of a move, up to the moment at which clients may switch.
 //!
 //! ```text
-//! copy -> compare -> ready --line--> pause, copy and compare the rest -> switch --line--> close clients, resume
-//!            |                           |                                  |
-//!            +-- a difference: refuse ---+                                  +-- the source changes: fail
+//! copy -> compare -> ready --line--> pause, copy and compare the rest -> switch
+//!            |                           |
+//!            +---------------------------+-- a difference, a signal, or no operator: refuse
 //! ```
 
 use crate::mirror::Mirror;
 use crate::pause::{self, Pause};
-use crate::{Event, ImportError, KeyProblem, OperatorInput};
-use std::time::{Duration, Instant};
-
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
-
-/// The time that clients get to connect to the source again, before they are named.
-const RECONNECT_TIME: Duration = Duration::from_secs(1);
+use crate::{Event, ImportError, KeyProblem, OperatorInput, proof, switch};
+use std::time::Instant;
 
 pub fn run(mirror: &mut Mirror<'_>) -> Result<(), ImportError> {
     if let Some(address) = mirror.pair.source.replica() {
         return Err(ImportError::Replica(address, "source"));
     }
-    let can_pause = pause::is_possible(&mut mirror.pair.source)?;
-    mirror.start_copying()?;
     let refused = |error| ImportError::CutoverRefused(Box::new(error));
+    if mirror.pair.operator.has_lost_input() {
+        return Err(refused(ImportError::InputClosed));
+    }
+    let can_pause = pause::is_possible(&mut mirror.pair.source)?;
+    if can_pause {
+        pause::check_sentinels(&mut mirror.pair.source)?;
+    }
+    mirror.start_copying(true)?;
+    if let Some(obstacle) = proof::way_back_obstacle(&mut mirror.pair)? {
+        mirror.pair.warn(&obstacle);
+    }
     prepare(mirror, can_pause).map_err(refused)?;
-    let pause = can_pause.then(|| Pause::begin(&mirror.pair.source)).transpose().map_err(refused)?;
-    finish(mirror, pause.as_ref()).map_err(refused)?;
-    pause.map_or(Ok(()), |pause| hold(mirror, pause))
+    if !can_pause {
+        finish(mirror, None).map_err(refused)?;
+        return switch::watch_source(mirror);
+    }
+    let mut pause = begin_pause(mirror).map_err(refused)?;
+    if let Err(error) = finish(mirror, Some(&mut pause)) {
+        // If the pause has ended by itself, its reason comes first.
+        return Err(refused(pause.end().err().unwrap_or(error)));
+    }
+    switch::run(mirror, pause)
 }
 
 /// Returns when the operator has agreed, and little is left to do.
 fn prepare(mirror: &mut Mirror<'_>, can_pause: bool) -> Result<(), ImportError> {
     mirror.is_patient = true;
+    mirror.pair.needs_input = true;
     mirror.step_until(|mirror| !mirror.is_scanning())?;
     mirror.pair.operator.notify(Event::Following);
     let is_tracked = mirror.source_watch.is_some();
     if is_tracked {
         check_equal(mirror)?;
         mirror.compare_all()?;
-        mirror.step_until(|mirror| mirror.is_close())?;
+        mirror.get_close()?;
     }
     check_equal(mirror)?;
-    // A line that came before the question is no answer.
-    mirror.pair.operator.take_input();
-    mirror.pair.operator.notify(Event::Ready { can_pause });
-    mirror.keep_up(|mirror| mirror.pair.operator.take_input() != OperatorInput::None)?;
+    ask(mirror, can_pause)?;
+    // Without a pause, there is no second question.
+    mirror.pair.needs_input = can_pause;
     if is_tracked {
-        mirror.step_until(|mirror| mirror.is_close())?;
+        mirror.get_close()?;
     }
     mirror.is_patient = false;
     check_equal(mirror)
+}
+
+/// Follows the source until the operator agrees.
+fn ask(mirror: &mut Mirror<'_>, can_pause: bool) -> Result<(), ImportError> {
+    // A line that came before the question is no answer.
+    mirror.pair.operator.take_input();
+    mirror.pair.operator.notify(Event::Ready { can_pause });
+    if mirror.pair.job.is_unattended {
+        return Ok(());
+    }
+    mirror.pair.needs_input = false;
+    let mut input = OperatorInput::None;
+    mirror.keep_up(|mirror| {
+        input = mirror.pair.operator.take_input();
+        input != OperatorInput::None
+    })?;
+    if input == OperatorInput::Line { Ok(()) } else { Err(ImportError::InputClosed) }
 }
 
 /// Fails if the pause would not make the sides equal.
@@ -62,8 +90,14 @@ fn check_equal(mirror: &mut Mirror<'_>) -> Result<(), ImportError> {
     }
 }
 
-/// Copies and compares the last changes, while nobody writes.
-fn finish(mirror: &mut Mirror<'_>, pause: Option<&Pause>) -> Result<(), ImportError> {
+fn begin_pause(mirror: &mut Mirror<'_>) -> Result<Pause, ImportError> {
+    let pair = &mut mirror.pair;
+    pause::check_sentinels(&mut pair.source)?;
+    Pause::begin(&pair.source, pair.job.pause_max, pair.operator.interruptions())
+}
+
+/// Copies and compares the last changes, while nobody writes. From then on, the source's writes are counted.
+fn finish(mirror: &mut Mirror<'_>, pause: Option<&mut Pause>) -> Result<(), ImportError> {
     let is_tracked = mirror.source_watch.is_some();
     mirror.pair.is_urgent = true;
     mirror.pair.deadline = (is_tracked || pause.is_some()).then(|| Instant::now() + mirror.pair.job.pause_max);
@@ -71,55 +105,23 @@ fn finish(mirror: &mut Mirror<'_>, pause: Option<&Pause>) -> Result<(), ImportEr
         // Without a pause, keys still expire. Only a new value shows that somebody writes.
         let mut copied = None;
         while copied.replace(mirror.report.copied) != Some(mirror.report.copied) {
+            mirror.retry(|mirror| mirror.pair.source.start_audit().map(drop))?;
             mirror.catch_up()?;
-            if pause.is_some() && mirror.is_quiet()? {
+            if pause.is_some() && mirror.is_quiet().unwrap_or(false) {
                 break;
             }
         }
     } else {
+        mirror.retry(|mirror| mirror.pair.source.start_audit().map(drop))?;
         mirror.rescan();
         mirror.catch_up()?;
         mirror.compare_all()?;
     }
     mirror.recheck()?;
     mirror.report.verdict()?;
-    if pause.is_some_and(Pause::has_lapsed) {
-        return Err(ImportError::PauseLapsed);
-    }
-    mirror.report.pause = pause.map(|pause| pause.started.elapsed());
-    Ok(())
-}
-
-/// Keeps the source paused while the clients switch.
-fn hold(mirror: &mut Mirror<'_>, mut pause: Pause) -> Result<(), ImportError> {
-    mirror.stop_comparing();
-    mirror.pair.operator.take_input();
-    mirror.pair.operator.notify(Event::Switch(mirror.report.pause.unwrap_or_default()));
-    let mut is_last = false;
-    let mut is_intact = true;
-    while is_intact && !is_last {
-        std::thread::sleep(POLL_INTERVAL);
-        is_last = mirror.pair.operator.wants_stop() || mirror.pair.operator.take_input() == OperatorInput::Line;
-        is_intact = mirror.is_quiet().unwrap_or(false) && !pause.has_lapsed();
-    }
-    let late_writes = mirror.source_watch.take().map(|watch| watch.take().0).unwrap_or_default();
-    late_writes.iter().for_each(|key| _ = mirror.report.differences.add(0, key, KeyProblem::LateWrite));
-    match pause.end(true) {
-        Err(error @ ImportError::Refused { .. }) => {
-            mirror.pair.warn(&format!("{error}. Writes that waited may run there"))
-        }
-        ended => is_intact &= ended.is_ok(),
-    }
-    if !is_intact {
-        return Err(ImportError::PauseLapsed);
-    }
-    std::thread::sleep(RECONNECT_TIME);
-    let clients = pause::other_clients(&mirror.pair.source).unwrap_or_default();
-    if let Some(first) = clients.first() {
-        let count = clients.len();
-        mirror.pair.warn(&format!(
-            "clients have connected to the source again: {count}, such as {first}. Their writes stay there"
-        ));
+    if let Some(pause) = pause {
+        pause.check(&mirror.pair.source)?;
+        mirror.report.pause = Some(pause.started.elapsed());
     }
     Ok(())
 }

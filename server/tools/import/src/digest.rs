@@ -3,7 +3,8 @@
 use larder_base::number::Digits;
 use larder_persist::rdb::{self, RdbLimits, RdbValue};
 use larder_types::object::Object;
-use larder_types::stream::{Stream, StreamId};
+use larder_types::stream::{Delivery, Stream, StreamId};
+use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 /// A checksum of elements, with or without their order.
@@ -27,7 +28,7 @@ impl Digest {
     }
 
     /// Leaves out a field that expires before `horizon_ms`, since one side may have removed it already.
-    pub fn add_field(&mut self, field: &[u8], value: &[u8], expiry_ms: Option<i64>, horizon_ms: i64) {
+    fn add_field(&mut self, field: &[u8], value: &[u8], expiry_ms: Option<i64>, horizon_ms: i64) {
         if expiry_ms.is_none_or(|expiry_ms| expiry_ms > horizon_ms) {
             self.add((field, value, expiry_ms));
         }
@@ -59,23 +60,63 @@ impl Digest {
         digest
     }
 
-    /// Leaves out when consumers were last seen, which every poll changes, and what only some servers have.
-    fn add_stream(&mut self, stream: &Stream) {
+    /// Adds the counters and groups. Leaves out when consumers were last seen, which every poll changes, and what only some
+    /// servers have.
+    pub fn add_stream_state(&mut self, stream: &Stream) {
         let id = |id: StreamId| (id.ms, id.seq);
-        let (first, second) = (&mut Digits::new(), &mut Digits::new());
-        self.append(("stream", id(stream.log().counters().last_id)));
-        for entry in stream.log().range(StreamId::MIN, StreamId::MAX) {
-            self.append(id(entry.id));
-            entry.pairs().for_each(|(field, value)| self.append((field.as_bytes(first), value.as_bytes(second))));
-        }
+        let counters = stream.log().counters();
+        self.append(("stream", id(counters.last_id), id(counters.max_deleted_id), counters.entries_added));
         for group in stream.groups() {
-            self.add((group.name(), id(group.last_id())));
-            let consumers = group.consumers().filter(|consumer| !consumer.name().is_empty());
-            consumers.for_each(|consumer| self.add((group.name(), consumer.name())));
+            self.add((group.name(), id(group.last_id()), group.entries_read()));
+            for consumer in group.consumers().filter(|consumer| !consumer.name().is_empty()) {
+                self.add((group.name(), consumer.name()));
+            }
             for entry in group.pending_from(StreamId::MIN) {
-                self.add((group.name(), id(entry.id), entry.consumer_name(), entry.delivery.count));
+                let Delivery { time_ms, count } = entry.delivery;
+                self.add((group.name(), id(entry.id), entry.consumer_name(), time_ms, count));
             }
         }
+    }
+
+    fn add_stream(&mut self, stream: &Stream) {
+        let (first, second) = (&mut Digits::new(), &mut Digits::new());
+        self.add_stream_state(stream);
+        for entry in stream.log().range(StreamId::MIN, StreamId::MAX) {
+            self.append((entry.id.ms, entry.id.seq));
+            entry.pairs().for_each(|(field, value)| self.append((field.as_bytes(first), value.as_bytes(second))));
+        }
+    }
+}
+
+/// The checksum of a large value, whose fields may expire while it is read. It is only known at the end which of them to
+/// leave out, so those that expire soon are summed for each second.
+pub struct LargeDigest {
+    pub lasting: Digest,
+    by_second: BTreeMap<i64, Digest>,
+    /// Fields that expire after this time outlast any read.
+    lasting_ms: i64,
+}
+
+impl LargeDigest {
+    pub fn new(now_ms: i64) -> LargeDigest {
+        const DAY_MS: i64 = 86_400_000;
+        LargeDigest { lasting: Digest::default(), by_second: BTreeMap::new(), lasting_ms: now_ms + DAY_MS }
+    }
+
+    pub fn add_field(&mut self, field: &[u8], value: &[u8], expiry_ms: Option<i64>) {
+        let digest = match expiry_ms {
+            Some(time) if time < self.lasting_ms => self.by_second.entry(time / 1000).or_default(),
+            _ => &mut self.lasting,
+        };
+        digest.add((field, value, expiry_ms));
+    }
+
+    /// Leaves out the fields that expire before `horizon_ms`, or in the same second.
+    pub fn finish(mut self, horizon_ms: i64) -> Digest {
+        for digest in self.by_second.split_off(&(horizon_ms / 1000 + 1)).into_values() {
+            self.lasting.add(digest.0);
+        }
+        self.lasting
     }
 }
 

@@ -1,5 +1,8 @@
 //! Why an import has failed.
 
+use crate::audit::WriteCalls;
+use crate::backlog::Shortfall;
+use larder_base::duration;
 use larder_tls::error::TlsConfigError;
 use larder_wire::connection;
 use std::time::Duration;
@@ -35,8 +38,12 @@ pub enum ImportError {
     /// The address, and the side that it is.
     #[error("{0} is a replica. Give the address of its primary as the {1}")]
     Replica(String, &'static str),
+    /// Likewise.
+    #[error("{0} is a Sentinel. Give the address of its primary as the {1}; INFO sentinel shows it")]
+    IsSentinel(String, &'static str),
     #[error(
-        "the target is not empty (keys: {0}). To overwrite its keys, and delete those that the source lacks, use --replace"
+        "the target is not empty (keys: {0}). To overwrite its keys, and delete those that the source lacks, use --replace. \
+         To keep them, use --merge"
     )]
     NotEmpty(u64),
     #[error(
@@ -46,16 +53,57 @@ pub enum ImportError {
     NoDatabase { address: String, number: u64 },
     #[error("the target is full: {0} Raise its maxmemory, and run the import again with --replace")]
     TargetFull(String),
+    #[error("no key can be {action}, so the import stops: {cause}")]
+    Unproven { action: &'static str, cause: Box<ImportError> },
+    #[error(
+        "other clients write to the target ({0}), so the import stops, and their keys stay. If they have switched, it is \
+         not needed any more. Otherwise stop them and use --replace, or use --merge if they have keys of their own"
+    )]
+    ForeignWrites(WriteCalls),
+    #[error(
+        "the source has restarted or failed over, and may have lost data: it lacks keys or functions of the target, or has other \
+         values. The target keeps its copies. If the source is right, run the import again with --replace"
+    )]
+    SourceLost,
+    #[error(
+        "the source has lost {0} keys by eviction, so the import stops. Raise its maxmemory. To continue with the keys \
+         that are left, run the import again with --replace"
+    )]
+    SourceEvicted(u64),
+    #[error(
+        "the {side} has failed over: {old} no longer takes its writes, but {new} does. Run the import again with that \
+         address and --replace"
+    )]
+    FailedOver { side: &'static str, old: String, new: String },
+    #[error("{0}")]
+    TooSlow(Shortfall),
+    #[error(
+        "the source changes faster than it is copied, so no scan ends. Raise --source-load, or choose a quieter time"
+    )]
+    Overflowing,
     #[error("the source does not report changes, so it can only be compared without writes. Use --cutover")]
     CannotVerify,
     #[error(
         "memcached cannot be followed or compared. Without --check, --follow, --verify and --cutover it warms up the target"
     )]
     OnlyWarmUp,
+    #[error(
+        "--merge does not work with memcached as the source. With --replace, a warm-up overwrites and deletes nothing"
+    )]
+    MergeUnused,
     #[error("--ttl-max is only for a memcached as the source; other keys keep their TTL")]
     TtlMaxUnused,
     #[error("the import was stopped before it was complete. To go on, run it again with --replace")]
     Stopped,
+    #[error("the terminal has hung up")]
+    HungUp,
+    #[error("standard input is closed, so nobody can confirm a step. A script can give --yes")]
+    InputClosed,
+    #[error(
+        "Sentinels watch {0}, and would take a pause for a failure. Permit CLIENT LIST and CLIENT KILL, so that the \
+         import can prevent that, or remove the server from the Sentinels"
+    )]
+    Sentinels(String),
     #[error("the cutover is refused, and the source serves as before: {0}")]
     CutoverRefused(Box<ImportError>),
     #[error(
@@ -63,11 +111,23 @@ pub enum ImportError {
          be paused"
     )]
     PauseTooLong(Duration),
-    #[error(
-        "the pause of the source has lapsed, so it may have writes that the target lacks. If no client has switched, run \
-         the import again with --replace"
-    )]
+    #[error("the pause of the source has lapsed, or does not cover all of its primaries")]
     PauseLapsed,
+    #[error("the switch was not confirmed within {}. Raise --switch-max if it needs longer", duration::format(*.0))]
+    SwitchTooLong(Duration),
+    #[error("the target has restarted or failed over, and may have lost keys")]
+    TargetRewound,
+    #[error("the replica {0} has left the source, and Sentinel may have promoted it")]
+    ReplicaGone(String),
+    #[error(
+        "the cutover is not complete, and the source takes writes again: {0}. Point all clients at the source, and run the \
+         import again with --replace. That discards what clients have written to the target"
+    )]
+    SwitchFailed(Box<ImportError>),
+    #[error("clients still write to the source ({0}), and the target lacks those writes. Point them at the target")]
+    LateWrites(WriteCalls),
+    #[error("the switch is made, but it is unknown whether clients still write to the source: {0}")]
+    Unwatched(Box<ImportError>),
     #[error("keys that were not copied: {0}")]
     NotCopied(u64),
     #[error("keys that differ: {0}")]

@@ -2,14 +2,13 @@
 
 use crate::ImportError;
 use crate::pair::Pair;
-use crate::side::Slots;
-use larder_wire::resp::Reply;
+use crate::side::{ScanStep, Slots};
 use larder_wire::slot;
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::time::Instant;
 
 /// The keys that one `SCAN` asks for.
-const SCAN_COUNT: &str = "1000";
+pub const SCAN_COUNT: usize = 1000;
 
 #[derive(Default)]
 pub struct Feed {
@@ -19,12 +18,16 @@ pub struct Feed {
     pub since: Option<Instant>,
     /// The slots for the next scan.
     unknown: Slots,
+    /// For some databases, the slots whose next scan needs only the target's keys.
+    unswept: BTreeMap<u64, Slots>,
     scan: Option<Scan>,
 }
 
 /// A walk over the keys of some slots: first on the target, to find those that the source lacks, then on the source.
+/// A *sweep* has only the first part, in one database.
 struct Scan {
     slots: Slots,
+    swept_database: Option<u64>,
     /// The current one is the last.
     stages: Vec<ScanStage>,
     passed: u64,
@@ -47,43 +50,58 @@ pub struct ScanBatch {
 }
 
 impl Feed {
-    pub fn add(&mut self, (keys, since): (HashSet<Vec<u8>>, Option<Instant>)) {
+    pub fn add(&mut self, keys: HashSet<Vec<u8>>, since: Option<Instant>) {
         self.since = self.since.filter(|_| !self.keys.is_empty()).or(since);
         self.keys.retain(|key| !keys.contains(key));
         self.keys.extend(keys);
     }
 
-    /// Plans a scan of some slots. A running one leaves them out from now on.
+    /// Plans a scan of some slots. A running one ends first, so that repeated doubts do not keep it from any key.
     pub fn rescan(&mut self, slots: &Slots) {
         self.unknown.extend(slots);
-        if let Some(scan) = &mut self.scan {
-            slots.iter().for_each(|slot| _ = scan.slots.remove(slot));
-        }
-        self.scan.take_if(|scan| scan.slots.is_empty());
+    }
+
+    /// Plans a sweep of some slots.
+    pub fn sweep(&mut self, database: u64, slots: &Slots) {
+        self.unswept.entry(database).or_default().extend(slots);
     }
 
     pub fn is_scanning(&self) -> bool {
-        self.scan.is_some() || !self.unknown.is_empty()
+        self.scan.is_some() || !self.unknown.is_empty() || !self.unswept.is_empty()
     }
 
-    /// Whether a scan may still bring a key.
+    /// Whether a scan of all slots has yet to begin.
+    pub fn has_planned_all(&self) -> bool {
+        self.unknown.len() == usize::from(slot::SLOTS)
+    }
+
+    /// Whether a scan may still bring a key of the source.
     pub fn will_scan(&self, key: &[u8]) -> bool {
         let slot = slot::of(key).number();
-        self.unknown.contains(&slot) || self.scan.as_ref().is_some_and(|scan| scan.slots.contains(&slot))
+        let is_running = |scan: &Scan| scan.swept_database.is_none() && scan.slots.contains(&slot);
+        self.unknown.contains(&slot) || self.scan.as_ref().is_some_and(is_running)
+    }
+
+    /// Whether a sweep of a database is planned or running.
+    pub fn will_sweep(&self, database: u64) -> bool {
+        self.unswept.contains_key(&database)
+            || self.scan.as_ref().is_some_and(|scan| scan.swept_database == Some(database))
     }
 
     /// The keys of the source that the running scan has passed.
     pub fn passed(&self) -> Option<u64> {
-        self.scan.as_ref().map(|scan| scan.passed)
+        self.scan.as_ref().filter(|scan| scan.swept_database.is_none()).map(|scan| scan.passed)
     }
 
-    /// The next keys of the scan, or `None` at its end. They come again until [`Feed::finish_batch`].
+    /// The next keys of the scans, or `None` at their end. They come again until [`Feed::finish_batch`].
     pub fn next_batch(&mut self, pair: &mut Pair<'_>) -> Result<Option<ScanBatch>, ImportError> {
-        if self.scan.is_none() && !self.unknown.is_empty() {
-            self.scan = Some(Scan::new(std::mem::take(&mut self.unknown), pair));
-        }
-        let Some(scan) = &mut self.scan else { return Ok(None) };
-        while let Some(ScanStage { is_target, database, cursors }) = scan.stages.last_mut() {
+        loop {
+            self.scan = self.scan.take().or_else(|| self.next_scan(pair));
+            let Some(scan) = &mut self.scan else { return Ok(None) };
+            let Some(ScanStage { is_target, database, cursors }) = scan.stages.last_mut() else {
+                self.scan = None;
+                continue;
+            };
             let side = if *is_target { &mut pair.target } else { &mut pair.source };
             // The slots of a former primary have a new owner, and get another scan.
             cursors.retain(|(address, _)| side.primaries.contains_key(address));
@@ -91,28 +109,27 @@ impl Feed {
                 scan.stages.pop();
                 continue;
             };
-            let started = Instant::now();
-            let (reply, network) = side.with_link(address, |link| {
-                crate::link::select(link, *database)?;
-                Ok((link.call(&[b"SCAN", &cursor[..], b"COUNT", SCAN_COUNT.as_bytes()])?, link.round_trip))
-            })?;
-            side.busy += started.elapsed().saturating_sub(network);
-            let Some([Reply::Bulk(cursor), Reply::Array(found)]) = reply.as_slice() else {
-                return Err(ImportError::UnexpectedReply { address: address.clone(), request: "SCAN" });
-            };
-            let keys =
-                found.iter().filter_map(Reply::as_bytes).filter(|key| scan.slots.contains(&slot::of(key).number()));
-            let (keys, cursor) = (keys.map(<[u8]>::to_vec).collect(), cursor.to_vec());
-            return Ok(Some(ScanBatch {
-                is_target: *is_target,
-                database: *database,
-                keys,
-                found: found.len() as u64,
-                cursor,
-            }));
+            let ScanStep { cursor, mut keys } = side.scan(address, *database, cursor, SCAN_COUNT)?;
+            let found = keys.len() as u64;
+            keys.retain(|key| scan.slots.contains(&slot::of(key).number()));
+            if *is_target {
+                keys.retain(|key| pair.ownership.has(*database, key));
+            }
+            return Ok(Some(ScanBatch { is_target: *is_target, database: *database, keys, found, cursor }));
         }
-        self.scan = None;
-        Ok(None)
+    }
+
+    fn next_scan(&mut self, pair: &Pair<'_>) -> Option<Scan> {
+        if self.unknown.is_empty() {
+            let (database, slots) = self.unswept.pop_first()?;
+            let stages = vec![ScanStage::new(pair, true, database)];
+            return Some(Scan { slots, swept_database: Some(database), stages, passed: 0 });
+        }
+        let mut stages = Vec::new();
+        for (is_target, side) in [(false, &pair.source), (true, &pair.target)] {
+            stages.extend(side.databases.iter().rev().map(|&database| ScanStage::new(pair, is_target, database)));
+        }
+        Some(Scan { slots: std::mem::take(&mut self.unknown), swept_database: None, stages, passed: 0 })
     }
 
     pub fn finish_batch(&mut self, batch: ScanBatch) {
@@ -126,16 +143,11 @@ impl Feed {
     }
 }
 
-impl Scan {
+impl ScanStage {
     /// All primaries are scanned, since the keys of a moving slot are on two of them.
-    fn new(slots: Slots, pair: &Pair<'_>) -> Scan {
-        let mut stages = Vec::new();
-        for (is_target, side) in [(false, &pair.source), (true, &pair.target)] {
-            for &database in side.databases.iter().rev() {
-                let cursors = side.primaries.keys().map(|address| (address.clone(), b"0".to_vec())).collect();
-                stages.push(ScanStage { is_target, database, cursors });
-            }
-        }
-        Scan { slots, stages, passed: 0 }
+    fn new(pair: &Pair<'_>, is_target: bool, database: u64) -> ScanStage {
+        let side = if is_target { &pair.target } else { &pair.source };
+        let cursors = side.primaries.keys().map(|address| (address.clone(), b"0".to_vec())).collect();
+        ScanStage { is_target, database, cursors }
     }
 }

@@ -13,12 +13,18 @@ pub struct ImportCommand {
     /// Likewise.
     pub target: String,
     pub mode: ImportMode,
-    /// Whether the target may have keys.
+    /// Whether the keys that the target has at the start may be overwritten, and without `merges` deleted.
     pub replaces: bool,
+    /// Whether the target keeps other keys, and may have other writers.
+    pub merges: bool,
+    /// Whether a cutover pauses the source without asking, and reads no input.
+    pub is_unattended: bool,
     /// The share of the time that the source may spend on the import, from 1 to 100.
     pub source_load_percent: u8,
     /// How long a cutover may pause the source before clients can switch.
     pub pause_max: Duration,
+    /// How long it may then hold the pause while clients switch.
+    pub switch_max: Duration,
     /// The longest TTL of a key from memcached, if it was given.
     pub ttl_max: Option<Duration>,
     /// Whether to print JSON.
@@ -53,6 +59,8 @@ pub fn command() -> Command {
         .arg(switch("verify", "Only compare contents and TTLs; with --follow, compare while copying"))
         .arg(switch("cutover", "Copy, follow and compare; then pause the source's writes, so that clients can switch"))
         .arg(switch("replace", "Accept a target with keys: overwrite them, and delete those that the source lacks"))
+        .arg(switch("merge", "Accept a target with other keys and writers, and leave those keys alone"))
+        .arg(switch("yes", "Pause the source without asking; SIGTERM or Ctrl-C confirms the switch").requires("cutover"))
         .arg(
             option("source-load", "The share of its time that the source may spend on the import")
                 .value_name("PERCENT")
@@ -60,6 +68,7 @@ pub fn command() -> Command {
                 .value_parser(move |text: &str| percent(text).ok_or("write it like 50%, from 1% to 100%")),
         )
         .arg(time("pause-max", "Give up a cutover that pauses writes for longer [default: 10s]").requires("cutover"))
+        .arg(time("switch-max", "End the pause if the switch is not confirmed in this time [default: 2m]").requires("cutover"))
         .arg(time("ttl-max", "The longest TTL of a key from memcached [default: 1h]"))
         .arg(switch("json", "Print a line of JSON for each event"))
         .after_help(
@@ -70,6 +79,11 @@ pub fn command() -> Command {
 }
 
 impl ImportCommand {
+    /// Whether the target may have keys at the start.
+    pub fn accepts_keys(&self) -> bool {
+        self.replaces || self.merges
+    }
+
     pub fn of(options: &ArgMatches) -> ImportCommand {
         let mode = match ["check", "cutover", "follow", "verify"].map(|name| options.get_flag(name)) {
             [true, ..] => ImportMode::Check,
@@ -83,8 +97,11 @@ impl ImportCommand {
             target: options.get_one("target").cloned().unwrap_or_default(),
             mode,
             replaces: options.get_flag("replace"),
+            merges: options.get_flag("merge"),
+            is_unattended: options.get_flag("yes"),
             source_load_percent: options.get_one("source-load").copied().unwrap_or_default(),
             pause_max: options.get_one("pause-max").copied().unwrap_or(Duration::from_secs(10)),
+            switch_max: options.get_one("switch-max").copied().unwrap_or(Duration::from_secs(120)),
             ttl_max: options.get_one("ttl-max").copied(),
             json: options.get_flag("json"),
         }

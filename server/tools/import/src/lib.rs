@@ -7,9 +7,15 @@
 //! ```
 //!
 //! The importer never replays commands. It only learns which keys have changed, and copies their current values. So any
-//! step can be repeated, and whatever makes it doubt has one cure: it scans the affected slots on both sides.
+//! step can be repeated, and after a gap in its knowledge it scans the affected slots on both sides.
+//!
+//! Copying makes the target equal to the source, which is only right while the source has the true data and the target has
+//! no data of its own. [`history`] and [`roles`] watch the first condition; [`audit`] and [`ownership`] the second.
 
+mod audit;
+mod backlog;
 mod check;
+mod clients;
 mod cutover;
 mod digest;
 mod endpoint;
@@ -17,14 +23,21 @@ mod error;
 mod feed;
 mod flags;
 mod functions;
+mod history;
+mod large;
 mod link;
 mod memcached;
 mod mirror;
+mod ownership;
 mod pair;
 mod pause;
 mod pieces;
+mod proof;
 mod report;
+mod roles;
 mod side;
+mod streams;
+mod switch;
 mod terminal;
 mod transfer;
 mod values;
@@ -65,14 +78,14 @@ fn check(job: &ImportCommand, operator: &mut dyn Operator) -> Result<CheckReport
 fn run(job: &ImportCommand, operator: &mut dyn Operator, report: &mut Report) -> Result<(), ImportError> {
     if memcached::is_url(&job.source) {
         memcached::warm_up(job, operator, report)?;
-    } else {
-        let mut mirror = Mirror::new(Pair::open(job, operator)?, report);
-        match job.mode {
-            ImportMode::Check | ImportMode::Verify => mirror.verify(),
-            ImportMode::Copy => mirror.copy(),
-            ImportMode::Follow { verifies } => mirror.follow(verifies),
-            ImportMode::Cutover => cutover::run(&mut mirror),
-        }?;
+        return report.verdict();
+    }
+    let mut mirror = Mirror::new(Pair::open(job, operator)?, report);
+    match job.mode {
+        ImportMode::Check | ImportMode::Verify => mirror.verify()?,
+        ImportMode::Copy => mirror.copy()?,
+        ImportMode::Follow { verifies } => mirror.follow(verifies)?,
+        ImportMode::Cutover => cutover::run(&mut mirror)?,
     }
     report.verdict()
 }

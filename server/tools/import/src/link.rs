@@ -2,6 +2,7 @@
 
 use crate::ImportError;
 use larder_remote::{ConnectError, NodeConnection, NodeError};
+use larder_wire::resp::Reply;
 use std::time::SystemTime;
 
 /// The name of all connections, in `CLIENT LIST`.
@@ -58,6 +59,12 @@ pub fn optional<T>(result: Result<T, impl Into<ImportError>>) -> Result<Option<T
         Err(ImportError::Refused { .. }) => Ok(None),
         result => result.map(Some),
     }
+}
+
+/// The value of a field in a reply that alternates names and values.
+pub fn field<'a>(pairs: &'a Reply, name: &str) -> Option<&'a Reply> {
+    let pair = pairs.as_slice()?.chunks_exact(2).find(|pair| pair[0].as_bytes() == Some(name.as_bytes()))?;
+    Some(&pair[1])
 }
 
 /// An error reply as one line for a terminal.

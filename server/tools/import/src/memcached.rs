@@ -8,7 +8,7 @@ use crate::flags::{ImportCommand, ImportMode};
 use crate::link::now_ms;
 use crate::side::{Request, Side};
 use crate::values::{self, Attributes, write_problem};
-use crate::{Event, ImportError, Operator, Progress, Report, pair};
+use crate::{Event, ImportError, KeyProblem, Operator, Progress, Report, pair};
 use base64::Engine as _;
 use percent_encoding::percent_decode;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -27,6 +27,9 @@ const BATCH_BYTES: u64 = 4 << 20;
 const VALUE_BYTES_MAX: u64 = 1 << 30;
 const LINE_BYTES_MAX: u64 = 4096;
 
+/// Keys that are no text are sent in base64, which must fit into memcached's 250 bytes.
+const BINARY_KEY_BYTES_MAX: usize = 186;
+
 pub fn is_url(source: &str) -> bool {
     source.starts_with(SCHEME)
 }
@@ -36,21 +39,22 @@ pub fn warm_up(job: &ImportCommand, operator: &mut dyn Operator, report: &mut Re
     if job.mode != ImportMode::Copy {
         return Err(ImportError::OnlyWarmUp);
     }
+    if job.merges {
+        return Err(ImportError::MergeUnused);
+    }
     let parse = |server: &str| with_port(server, 11211).filter(|_| !server.contains(['@', '/', '?']));
     let addresses: Option<Vec<String>> =
         job.source[SCHEME.len()..].trim_end_matches('/').split(',').map(parse).collect();
     let problem = "write it as memcached://HOST:PORT,HOST:PORT, without a login".to_owned();
     let addresses = addresses.ok_or(ImportError::Address { side: "source", problem })?;
     let servers = addresses.iter().map(|address| Server::open(address)).collect::<Result<_, _>>()?;
-    let target = Side::open(&job.target, "target")?;
-    if let (keys @ 1.., false) = (target.key_count(), job.replaces) {
-        return Err(ImportError::NotEmpty(keys));
-    }
+    let mut target = Side::open(&job.target, "target")?;
+    pair::take_target(&mut target, job)?;
     report.has_written = true;
     let mut warm_up = WarmUp { job, operator, report, servers, target };
     addresses.iter().enumerate().try_for_each(|(index, address)| warm_up.copy_server(index, Server::open(address)?))?;
     warm_up.target.refresh()?;
-    warm_up.report.evicted = warm_up.target.evicted;
+    warm_up.report.evicted = warm_up.target.history.evicted;
     Ok(())
 }
 
@@ -72,7 +76,14 @@ impl WarmUp<'_> {
             let is_end = line == b"END";
             let field = |name: &[u8]| line.split(|byte| *byte == b' ').find_map(|word| word.strip_prefix(name));
             match field(b"key=") {
-                Some(key) => keys.push(percent_decode(key).collect()),
+                Some(key) => {
+                    let key: Vec<u8> = percent_decode(key).collect();
+                    if is_text(&key) || key.len() <= BINARY_KEY_BYTES_MAX {
+                        keys.push(key);
+                    } else {
+                        self.note_failure(&key, KeyProblem::Unnameable);
+                    }
+                }
                 None if is_end => {}
                 None => return Err(lister.refused("lru_crawler metadump", &line)),
             }
@@ -112,6 +123,7 @@ impl WarmUp<'_> {
             values::with_labels(request, key, &Attributes { flags, ..Attributes::default() })
         };
         let requests: Vec<Request> = found.iter().map(request).collect();
+        self.target.check_no_writers()?;
         for ((key, item), replies) in found.iter().zip(self.target.run(0, &requests)?) {
             let Some(problem) = write_problem(&replies)? else {
                 self.report.copied += 1;
@@ -119,14 +131,28 @@ impl WarmUp<'_> {
                 continue;
             };
             // Without its flags, clients would misread the value.
-            self.target.run(0, &[Request::new(key, &[b"UNLINK", key])])?;
-            self.operator.notify(Event::NotCopied { database: 0, key, problem: &problem });
-            self.report.not_copied.add(0, key, problem);
+            if !replies[0].is_error() {
+                self.target.run(0, &[Request::new(key, &[b"UNLINK", key])])?;
+            }
+            self.note_failure(key, problem);
+        }
+        if self.report.copied == 0 && self.report.not_copied.count() >= BATCH_KEYS as u64 {
+            return self.report.verdict();
         }
         self.operator.notify(Event::Progress(Progress { copied: self.report.copied, ..Progress::default() }));
         pair::rest(busy, self.job);
-        if self.operator.wants_stop() { Err(ImportError::Stopped) } else { Ok(()) }
+        pair::check_interruptions(self.operator, 0)
     }
+
+    fn note_failure(&mut self, key: &[u8], problem: KeyProblem) {
+        self.operator.notify(Event::NotCopied { database: 0, key, problem: &problem });
+        self.report.not_copied.add(0, key, problem);
+    }
+}
+
+/// Whether the text protocol can send a key as it is.
+fn is_text(key: &[u8]) -> bool {
+    key.iter().all(|byte| *byte > b' ' && *byte != 0x7f)
 }
 
 struct Item {
@@ -156,8 +182,7 @@ impl Server {
     fn get(&mut self, keys: &[Vec<u8>], with_values: bool) -> Result<Vec<Option<Item>>, ImportError> {
         let mut requests = Vec::new();
         for key in keys {
-            let is_text = key.iter().all(|byte| *byte > b' ' && *byte != 0x7f);
-            let encoded = (!is_text).then(|| base64::prelude::BASE64_STANDARD.encode(key) + " b");
+            let encoded = (!is_text(key)).then(|| base64::prelude::BASE64_STANDARD.encode(key) + " b");
             let flags: &[u8] = if with_values { b" v f t u\r\n" } else { b" u\r\n" };
             requests.extend([&b"mg "[..], encoded.as_ref().map_or(&key[..], String::as_bytes), flags].concat());
         }

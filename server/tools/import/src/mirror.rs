@@ -5,16 +5,23 @@
 //!
 //! A key may differ only because its change is on the way. It is a difference if the source reports no such change.
 
+mod batches;
+mod losses;
+
+use crate::backlog::{BacklogSample, BacklogTrend, LAG_MAX, Shortfall};
 use crate::feed::Feed;
-use crate::pair::Pair;
+use crate::flags::ImportMode;
+use crate::functions::Functions;
+use crate::ownership::Ownership;
+use crate::pair::{self, Pair, READ_BYTES_MAX};
 use crate::side::all_slots;
-use crate::transfer::{CopyOutcome, LARGE_BYTES, Transfer};
 use crate::watch::Watch;
-use crate::{Event, ImportError, KeyProblem, Progress, Report, functions};
-use std::collections::{HashMap, HashSet};
+use crate::{Event, ImportError, KeyProblem, Progress, Report, proof};
+use batches::{Batch, KeyOrigin};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
-/// The keys of one round trip. Their values are limited to [`LARGE_BYTES`].
+/// The changed keys that are looked up in one round trip.
 const BATCH_KEYS: usize = 2000;
 
 /// The shortest time of a step.
@@ -23,8 +30,11 @@ const STEP_MIN: Duration = Duration::from_millis(50);
 /// How often to look for changes that tracking does not report.
 const UNTRACKED_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A large key waits this many times as long as its copy took, before it is copied again.
-const LARGE_REST_FACTOR: u32 = 20;
+/// If a step takes less without its rests, a pause would be short.
+const SHORT_WORK: Duration = Duration::from_millis(300);
+
+/// An import that has to end gives up when too many changes have forced this many scans in a row.
+const OVERFLOWS_MAX: u32 = 3;
 
 /// How long a side may be unavailable, unless the import follows.
 const OUTAGE_MAX: Duration = Duration::from_secs(60);
@@ -34,13 +44,15 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const RECHECKS: usize = 20;
 
 /// The commands for streams that change nothing without a message. All others may change groups or counters.
-const TRACKED_STREAM_COMMANDS: [&str; 9] =
-    ["xadd", "xdel", "xdelex", "xinfo", "xlen", "xpending", "xrange", "xread", "xrevrange"];
+const TRACKED_STREAM_COMMANDS: [&str; 8] =
+    ["xadd", "xdel", "xinfo", "xlen", "xpending", "xrange", "xread", "xrevrange"];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Task {
     Copy,
     Compare,
+    /// Compares the target's keys with those of a source that may have lost some.
+    Audit,
 }
 
 pub struct Mirror<'a> {
@@ -59,10 +71,29 @@ pub struct Mirror<'a> {
     /// When large keys may be copied again, and those that wait for it.
     large_rests: HashMap<(u64, Vec<u8>), Instant>,
     postponed: HashSet<Vec<u8>>,
+    /// The bytes of values in one request that the servers are known to take, and the keys that need pieces although they
+    /// are not large.
+    batch_bytes_max: u64,
+    unwieldy: HashSet<(u64, Vec<u8>)>,
+    /// When the next refused batch leads to a proof.
+    proof_due: Instant,
+    functions: Functions,
+    /// The messages for flushes that are taken and not yet followed, by node.
+    flushes: BTreeMap<String, u64>,
     /// Keys that have differed in this step.
     suspects: Vec<(u64, Vec<u8>, KeyProblem)>,
     /// How far the target was behind at the end of the last step's copies.
     lag: Duration,
+    /// The time of the last step without its rests, which is about that of a pause; and how long that may be.
+    work: Duration,
+    work_max: Duration,
+    /// The changed keys that were copied.
+    changes_copied: u64,
+    trend: BacklogTrend,
+    /// The latest verdict of `trend`.
+    shortfall: Option<Shortfall>,
+    /// The scans in a row that too many changes have forced.
+    overflows: u32,
     /// Whether it waits for a side without limit.
     pub is_patient: bool,
 }
@@ -70,6 +101,7 @@ pub struct Mirror<'a> {
 impl<'a> Mirror<'a> {
     pub fn new(pair: Pair<'a>, report: &'a mut Report) -> Mirror<'a> {
         Mirror {
+            trend: BacklogTrend::new(pair.job.source_load_percent),
             pair,
             report,
             source_watch: None,
@@ -82,15 +114,25 @@ impl<'a> Mirror<'a> {
             untracked_due: Instant::now(),
             large_rests: HashMap::new(),
             postponed: HashSet::new(),
+            batch_bytes_max: READ_BYTES_MAX,
+            unwieldy: HashSet::new(),
+            proof_due: Instant::now(),
+            functions: Functions::default(),
+            flushes: BTreeMap::new(),
             suspects: Vec::new(),
             lag: Duration::ZERO,
+            work: Duration::ZERO,
+            work_max: SHORT_WORK,
+            changes_copied: 0,
+            shortfall: None,
+            overflows: 0,
             is_patient: false,
         }
     }
 
     /// Copies all keys, and the changes up to the end of that.
     pub fn copy(&mut self) -> Result<(), ImportError> {
-        self.start_copying()?;
+        self.start_copying(false)?;
         self.step_until(|mirror| !mirror.is_scanning())?;
         self.catch_up()?;
         if self.source_watch.as_ref().is_some_and(|watch| watch.backlog().0 > 0) {
@@ -101,7 +143,7 @@ impl<'a> Mirror<'a> {
 
     /// Copies all keys and their changes, until a signal. With `verifies`, it also compares all keys and later copies.
     pub fn follow(&mut self, verifies: bool) -> Result<(), ImportError> {
-        self.start_copying()?;
+        self.start_copying(verifies)?;
         if verifies && self.source_watch.is_none() {
             return Err(ImportError::CannotVerify);
         }
@@ -121,7 +163,7 @@ impl<'a> Mirror<'a> {
             self.pair.warn("a last scan copies what has changed");
         }
         self.is_patient = false;
-        self.pair.is_ending = true;
+        self.pair.stops_handled = 1;
         self.catch_up()
     }
 
@@ -134,12 +176,24 @@ impl<'a> Mirror<'a> {
         (0..RECHECKS).try_for_each(|_| self.recheck())
     }
 
-    pub fn start_copying(&mut self) -> Result<(), ImportError> {
+    /// Proves that a copy would work, and plans it. `compares` says that the target will also be read.
+    pub fn start_copying(&mut self, compares: bool) -> Result<(), ImportError> {
         self.pair.check_distinct()?;
-        if let (keys @ 1.., false) = (self.pair.target.key_count(), self.pair.job.replaces) {
+        if let (keys @ 1.., false) = (self.pair.target.key_count(), self.pair.job.accepts_keys()) {
             return Err(ImportError::NotEmpty(keys));
         }
         self.pair.check_databases()?;
+        proof::prove(&mut self.pair, compares)?;
+        let job = self.pair.job;
+        if !pair::take_target(&mut self.pair.target, job)? && !job.merges {
+            self.pair.warn("the target refuses INFO commandstats or COMMAND INFO, so other writers there go unnoticed");
+            if !job.replaces {
+                self.pair.ownership = Ownership::none();
+            }
+        }
+        for caveat in self.pair.caveats() {
+            self.pair.warn(&caveat);
+        }
         self.source_watch = Watch::start(&mut self.pair.source)?;
         if self.source_watch.is_none() {
             self.pair.warn("the source refuses CLIENT TRACKING, so only a new scan of all keys finds its changes");
@@ -168,7 +222,7 @@ impl<'a> Mirror<'a> {
         if self.report.differences.named.is_empty() {
             return Ok(());
         }
-        self.to_compare.add((self.report.differences.named.keys().map(|(key, _)| key.clone()).collect(), None));
+        self.to_compare.add(self.report.differences.named.keys().map(|(key, _)| key.clone()).collect(), None);
         self.step_until(|_| true)
     }
 
@@ -191,6 +245,11 @@ impl<'a> Mirror<'a> {
             mirror.untracked_due = Instant::now();
             mirror.step()
         })?;
+        if self.is_scanning() {
+            self.step_until(|mirror| !mirror.is_scanning())?;
+        }
+        // The last writes may have met those of another client, or a failover.
+        self.retry(|mirror| mirror.refresh_sides().and_then(|()| mirror.audit_rewound_slots()))?;
         if self.is_scanning() { self.step_until(|mirror| !mirror.is_scanning()) } else { Ok(()) }
     }
 
@@ -205,9 +264,11 @@ impl<'a> Mirror<'a> {
         Ok(source.doubtful.is_empty() && self.source_watch.as_ref().is_none_or(Watch::is_empty))
     }
 
-    /// Spares the target the messages for its clients' writes.
-    pub fn stop_comparing(&mut self) {
+    /// Lets clients write to the target, and spares it the messages for that.
+    pub fn hand_over_target(&mut self) {
         self.target_watch = None;
+        self.pair.target.audit = None;
+        self.pair.target.history.rewound.clear();
     }
 
     /// Plans to copy all keys again.
@@ -216,12 +277,26 @@ impl<'a> Mirror<'a> {
     }
 
     pub fn is_scanning(&self) -> bool {
-        self.to_copy.is_scanning() || self.to_compare.is_scanning()
+        self.to_copy.is_scanning() || self.to_compare.is_scanning() || !self.suspects.is_empty()
     }
 
-    /// Whether so little is left to do that a pause would be short.
-    pub fn is_close(&self) -> bool {
-        !self.is_scanning() && self.lag < Duration::from_secs(1)
+    /// Follows the source until so little is left to do that a pause would be short. If the copy gets no closer, a longer
+    /// pause is accepted, as far as `--pause-max` allows.
+    pub fn get_close(&mut self) -> Result<(), ImportError> {
+        let is_close = |mirror: &Self| mirror.lag < LAG_MAX || mirror.work < mirror.work_max;
+        self.trend = BacklogTrend::new(self.pair.job.source_load_percent);
+        self.shortfall = None;
+        self.step_until(|mirror| !mirror.is_scanning() && (is_close(mirror) || mirror.shortfall.is_some()))?;
+        if let (Some(shortfall), false) = (self.shortfall, is_close(self)) {
+            // A pause has to copy the changes of about two steps.
+            self.work_max = self.pair.job.pause_max / 2;
+            if !is_close(self) {
+                return Err(ImportError::TooSlow(shortfall));
+            }
+            let seconds = 2.0 * self.work.as_secs_f64();
+            self.pair.warn(&format!("the pause may therefore take up to {seconds:.1} s"));
+        }
+        Ok(())
     }
 
     pub fn step_until(&mut self, mut is_done: impl FnMut(&mut Self) -> bool) -> Result<(), ImportError> {
@@ -238,11 +313,19 @@ impl<'a> Mirror<'a> {
     }
 
     /// Repeats work while a side is unavailable.
-    fn retry(&mut self, mut work: impl FnMut(&mut Self) -> Result<(), ImportError>) -> Result<(), ImportError> {
+    pub fn retry(&mut self, mut work: impl FnMut(&mut Self) -> Result<(), ImportError>) -> Result<(), ImportError> {
         let mut failed_at = None;
         loop {
-            let error = match work(self) {
+            // After a failure, the work may only succeed with a new map, or a new watch.
+            let refreshed = if failed_at.is_some() { self.refresh_sides() } else { Ok(()) };
+            let error = match refreshed.and_then(|()| work(self)) {
                 Err(error) if error.is_temporary() => error,
+                Err(error @ ImportError::ForeignWrites(_)) if self.is_comparing => {
+                    // This names the keys, if it can.
+                    self.pair.target.audit = None;
+                    _ = self.compare_changes().and_then(|()| self.judge_suspects());
+                    return Err(error);
+                }
                 result => return result,
             };
             let outage = failed_at.get_or_insert_with(Instant::now).elapsed();
@@ -254,20 +337,25 @@ impl<'a> Mirror<'a> {
             }
             self.pair.pace(self.progress())?;
             std::thread::sleep(RETRY_PAUSE);
-            // The work may only succeed with a new map, or a new watch.
-            _ = self.refresh();
         }
     }
 
     fn step(&mut self) -> Result<(), ImportError> {
+        let step_started = Instant::now();
+        let rested = self.pair.rested;
         // What has changed since they differed is about to be forgotten.
-        self.to_compare.add((self.suspects.drain(..).map(|(_, key, _)| key).collect(), None));
-        if let Some(watch) = &self.source_watch {
-            self.to_copy.add(watch.take());
+        self.to_compare.add(self.suspects.drain(..).map(|(_, key, _)| key).collect(), None);
+        if let Some(changes) = self.source_watch.as_ref().map(Watch::take) {
+            self.to_copy.add(changes.keys, changes.since);
+            for (address, count) in changes.flushes {
+                *self.flushes.entry(address).or_default() += count;
+            }
         }
-        self.to_copy.add((std::mem::take(&mut self.postponed), None));
+        self.to_copy.add(std::mem::take(&mut self.postponed), None);
         // It follows the changes, so that it finds their databases.
-        self.refresh()?;
+        self.refresh_sides()?;
+        self.audit_rewound_slots()?;
+        self.follow_flushes()?;
         if Instant::now() >= self.untracked_due {
             self.find_untracked_changes()?;
         }
@@ -278,32 +366,60 @@ impl<'a> Mirror<'a> {
         // Scans get half of the time, so that they end under any load.
         let scan_time = started.elapsed().max(STEP_MIN);
         self.run_scan(Task::Copy, scan_time)?;
+        if !self.to_copy.is_scanning() {
+            self.overflows = 0;
+        }
         if self.is_comparing {
-            if let Some(watch) = &self.target_watch {
-                watch.catch_up()?;
-                self.to_compare.add(watch.take());
-            }
-            self.refresh()?;
-            self.run_keys(Task::Compare)?;
+            self.compare_changes()?;
             if !self.to_copy.is_scanning() {
                 self.run_scan(Task::Compare, scan_time)?;
             }
             self.judge_suspects()?;
         }
-        self.pair.pace(self.progress())
+        self.work = step_started.elapsed().saturating_sub(self.pair.rested - rested);
+        self.pace()
     }
 
-    /// Reads the state of both sides, and plans scans for the slots that are in doubt.
+    /// Compares the keys that have changed on the target.
+    fn compare_changes(&mut self) -> Result<(), ImportError> {
+        if let Some(watch) = &self.target_watch {
+            watch.catch_up()?;
+            let changes = watch.take();
+            self.to_compare.add(changes.keys, changes.since);
+            if !changes.flushes.is_empty() {
+                self.to_compare.rescan(&all_slots());
+            }
+        }
+        self.refresh()?;
+        self.run_keys(Task::Compare)
+    }
+
+    /// Like [`Mirror::refresh_sides`], in the middle of a step. That cannot go on if the source may have lost data.
     fn refresh(&mut self) -> Result<(), ImportError> {
+        self.refresh_sides()?;
+        if self.pair.source.history.rewound.is_empty() {
+            return Ok(());
+        }
+        let address = self.pair.source.nodes.endpoint.address.clone();
+        Err(ImportError::Unavailable { address, reason: "it has restarted or failed over".to_owned() })
+    }
+
+    /// Reads the state of both sides, and plans scans for the slots that are in doubt. Fails if copying could do harm.
+    fn refresh_sides(&mut self) -> Result<(), ImportError> {
         let Pair { source, target, .. } = &mut self.pair;
         source.refresh()?;
-        target.refresh()?;
-        let has_overflowed = self.source_watch.as_mut().map(|watch| watch.cover(source)).transpose()?;
+        if target.audit.is_some() {
+            target.check_no_writers()?
+        } else {
+            target.refresh()?
+        }
+        let has_overflowed = self.source_watch.as_mut().map(|watch| watch.cover(source)).transpose()? == Some(true);
+        self.overflows += u32::from(has_overflowed && !self.to_copy.has_planned_all());
         let mut doubtful = std::mem::take(&mut source.doubtful);
         doubtful.append(&mut target.doubtful);
         if self.report.has_written {
             self.to_copy.rescan(&doubtful);
-            self.report.evicted = target.evicted;
+            self.report.evicted = target.history.evicted;
         }
         if self.is_comparing {
             self.to_compare.rescan(&doubtful);
@@ -311,22 +427,31 @@ impl<'a> Mirror<'a> {
             self.target_watch.as_mut().map(|watch| watch.cover(target)).transpose()?;
             self.to_compare.rescan(&std::mem::take(&mut target.doubtful));
         }
-        if has_overflowed == Some(true) {
+        if let Some(replica) = source.roles.unaccounted.first() {
+            let warning =
+                format!("the replica {replica} has left the source, and cannot be asked whether it has taken over");
+            self.pair.warn(&warning);
+        }
+        if has_overflowed {
             self.pair.warn(
                 "the source changes faster than it is copied, so all keys are scanned again. Raise --source-load",
             );
         }
-        Ok(())
+        if self.overflows >= OVERFLOWS_MAX && !matches!(self.pair.job.mode, ImportMode::Follow { .. }) {
+            return Err(ImportError::Overflowing);
+        }
+        if self.report.has_written { self.check_evictions() } else { Ok(()) }
     }
 
     /// Copies the functions, and plans to copy all streams if any group or counter may have changed.
     fn find_untracked_changes(&mut self) -> Result<(), ImportError> {
-        let (libraries, is_equal) = functions::synchronize(&mut self.pair, self.report.has_written)?;
-        self.report.libraries = libraries;
-        self.report.has_different_functions = !is_equal;
+        let Mirror { functions, pair, report, .. } = self;
+        let is_equal = if report.has_written { functions.copy(pair)? } else { functions.are_equal(pair)? };
+        report.libraries = functions.count;
+        report.has_different_functions = !is_equal;
         let calls = self.untracked_stream_calls();
         if calls.is_none() || calls != self.stream_calls {
-            self.to_copy.add((self.streams.clone(), None));
+            self.to_copy.add(self.streams.clone(), None);
             self.stream_calls = calls;
         }
         self.untracked_due = Instant::now() + UNTRACKED_INTERVAL + Duration::from_millis(self.streams.len() as u64) / 2;
@@ -352,8 +477,18 @@ impl<'a> Mirror<'a> {
         while !self.feed(task).0.keys.is_empty() {
             let start = self.feed(task).0.keys.len().saturating_sub(BATCH_KEYS);
             let keys = self.feed(task).0.keys[start..].to_vec();
-            databases.iter().try_for_each(|&database| self.run_batch(task, database, &keys, false))?;
+            for &database in &databases {
+                let mut keys = keys.clone();
+                // The writes of other clients to their own keys are no differences.
+                if task == Task::Compare && self.report.has_written {
+                    keys.retain(|key| self.pair.ownership.has(database, key));
+                }
+                self.run_batch(Batch { task, database, origin: KeyOrigin::Change }, &keys)?;
+            }
             self.feed(task).0.keys.truncate(start);
+            if task == Task::Copy {
+                self.changes_copied += keys.len() as u64;
+            }
         }
         self.feed(task).0.since = None;
         Ok(())
@@ -364,121 +499,11 @@ impl<'a> Mirror<'a> {
         while started.elapsed() < time {
             let (feed, pair) = self.feed(task);
             let Some(batch) = feed.next_batch(pair)? else { break };
-            self.run_batch(task, batch.database, &batch.keys, batch.is_target)?;
+            let origin = if batch.is_target { KeyOrigin::TargetScan } else { KeyOrigin::SourceScan };
+            self.run_batch(Batch { task, database: batch.database, origin }, &batch.keys)?;
             self.feed(task).0.finish_batch(batch);
         }
         Ok(())
-    }
-
-    /// With `only_missing`, it skips the keys that the source has.
-    fn run_batch(
-        &mut self,
-        task: Task,
-        database: u64,
-        keys: &[Vec<u8>],
-        only_missing: bool,
-    ) -> Result<(), ImportError> {
-        let sizes = self.transfer(database).sizes(keys)?;
-        let (mut missing, mut small, mut bytes) = (Vec::new(), Vec::new(), 0);
-        for (key, size) in keys.iter().zip(sizes) {
-            match size {
-                None => missing.push(&key[..]),
-                Some(_) if only_missing => {}
-                Some(LARGE_BYTES..) => self.run_large(task, database, key)?,
-                Some(size) => {
-                    small.push(&key[..]);
-                    bytes += size;
-                }
-            }
-            if bytes >= LARGE_BYTES {
-                self.run_small(task, database, &std::mem::take(&mut small))?;
-                bytes = 0;
-            }
-        }
-        if task == Task::Copy {
-            let outcomes = self.transfer(database).delete(&missing)?;
-            missing.iter().zip(outcomes).for_each(|(key, outcome)| self.note_copy(database, key, outcome));
-        } else {
-            small.append(&mut missing);
-        }
-        self.run_small(task, database, &small)
-    }
-
-    fn run_small(&mut self, task: Task, database: u64, keys: &[&[u8]]) -> Result<(), ImportError> {
-        if task == Task::Copy {
-            let outcomes = self.transfer(database).copy(keys)?;
-            keys.iter().zip(outcomes).for_each(|(key, outcome)| self.note_copy(database, key, outcome));
-        } else {
-            let problems = self.transfer(database).compare(keys)?;
-            keys.iter().zip(problems).for_each(|(key, problem)| self.note_comparison(database, key, problem));
-        }
-        self.pair.pace(self.progress())
-    }
-
-    fn run_large(&mut self, task: Task, database: u64, key: &[u8]) -> Result<(), ImportError> {
-        let started = Instant::now();
-        if task == Task::Compare {
-            if !self.is_outdated(database, key) {
-                let problem = self.transfer(database).compare_large(key)?;
-                self.note_comparison(database, key, problem);
-            }
-            return Ok(());
-        }
-        self.large_rests.retain(|_, until| *until > started);
-        if self.large_rests.contains_key(&(database, key.to_vec())) && !self.pair.is_urgent {
-            self.postponed.insert(key.to_vec());
-            return Ok(());
-        }
-        let outcome = self.transfer(database).copy_large(key)?;
-        self.note_copy(database, key, outcome);
-        self.large_rests.insert((database, key.to_vec()), Instant::now() + started.elapsed() * LARGE_REST_FACTOR);
-        self.pair.pace(self.progress())
-    }
-
-    fn transfer(&mut self, database: u64) -> Transfer<'_, 'a> {
-        Transfer { progress: self.progress(), pair: &mut self.pair, database, watch: self.source_watch.as_ref() }
-    }
-
-    fn note_copy(&mut self, database: u64, key: &[u8], outcome: CopyOutcome) {
-        match outcome {
-            CopyOutcome::Failed(problem) => {
-                if problem == KeyProblem::Busy {
-                    self.postponed.insert(key.to_vec());
-                }
-                if self.report.not_copied.add(database, key, problem.clone()) {
-                    self.pair.operator.notify(Event::NotCopied { database, key, problem: &problem });
-                }
-                return;
-            }
-            CopyOutcome::Written { bytes, is_stream } => {
-                self.report.copied += 1;
-                self.report.bytes += bytes;
-                self.pair.target.databases.insert(database);
-                if is_stream && !self.streams.contains(key) {
-                    self.streams.insert(key.to_vec());
-                }
-            }
-            CopyOutcome::Deleted => {
-                self.report.deleted += 1;
-                // The name may also be that of a stream in another database.
-                if self.pair.source.databases.len() == 1 {
-                    self.streams.remove(key);
-                }
-            }
-            CopyOutcome::Absent => {}
-        }
-        self.report.not_copied.remove(database, key);
-        if self.is_comparing && self.target_watch.is_none() {
-            self.to_compare.keys.push(key.to_vec());
-        }
-    }
-
-    fn note_comparison(&mut self, database: u64, key: &[u8], problem: Option<KeyProblem>) {
-        self.report.compared += 1;
-        match problem {
-            Some(problem) => self.suspects.push((database, key.to_vec(), problem)),
-            None => _ = self.report.differences.remove(database, key),
-        }
     }
 
     /// Whether a key is known to differ for now.
@@ -486,7 +511,8 @@ impl<'a> Mirror<'a> {
         self.source_watch.as_ref().is_some_and(|watch| watch.contains(key))
             || self.postponed.contains(key)
             || self.to_copy.will_scan(key)
-            || self.report.not_copied.contains(database, key)
+            || self.to_copy.keys.iter().any(|changed| changed == key)
+            || self.report.not_copied.get(database, key).is_some()
     }
 
     /// Records the suspects that no change of the source explains. The others are compared again after their next copy.
@@ -498,9 +524,13 @@ impl<'a> Mirror<'a> {
         self.refresh()?;
         let calls = self.untracked_stream_calls();
         let streams_may_differ = !self.pair.is_urgent && (calls.is_none() || calls != self.stream_calls);
+        let has_flushes = self.source_watch.as_ref().is_some_and(Watch::has_flushes);
         for (database, key, problem) in std::mem::take(&mut self.suspects) {
             if self.is_outdated(database, &key) || streams_may_differ && self.streams.contains(&key) {
                 self.report.differences.remove(database, &key);
+            } else if has_flushes || self.to_copy.will_sweep(database) {
+                // The next step knows whether the flush explains it.
+                self.suspects.push((database, key, problem));
             } else {
                 self.report.differences.add(database, &key, problem);
             }
@@ -508,7 +538,25 @@ impl<'a> Mirror<'a> {
         Ok(())
     }
 
-    pub fn progress(&self) -> Progress {
+    /// Shows the progress, rests, and says once if the copy does not catch up.
+    fn pace(&mut self) -> Result<(), ImportError> {
+        let progress = self.progress();
+        let sample = BacklogSample {
+            at: Instant::now(),
+            lag: progress.lag.max(self.lag),
+            waiting: progress.waiting,
+            reported: self.source_watch.as_ref().map_or(0, Watch::reported),
+            copied: self.changes_copied,
+        };
+        if let Some(shortfall) = self.trend.observe(sample)
+            && self.shortfall.replace(shortfall).is_none()
+        {
+            self.pair.warn(&shortfall.to_string());
+        }
+        self.pair.pace(progress)
+    }
+
+    fn progress(&self) -> Progress {
         let (changed, since) = self.source_watch.as_ref().map_or((0, None), Watch::backlog);
         let passed = self.to_copy.passed().or(self.to_compare.passed());
         Progress {

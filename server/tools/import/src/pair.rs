@@ -1,9 +1,10 @@
 //! Both sides of an import, and the pace at which it may use the source.
 
 use crate::flags::ImportCommand;
-use crate::link::optional;
+use crate::ownership::Ownership;
+use crate::proof::Sample;
 use crate::side::Side;
-use crate::{Event, ImportError, Operator, Progress};
+use crate::{Event, ImportError, Operator, Progress, clients};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -13,6 +14,14 @@ const REST_MAX: Duration = Duration::from_secs(1);
 /// Clocks count as equal if they differ by less than this. Expiry times then stay exactly the same.
 const SKEW_MIN_MS: i64 = 100;
 
+/// Bounds for the memory of the values in one reply of the source. A larger value is read in pieces.
+pub const READ_BYTES_MIN: u64 = 64 << 10;
+pub const READ_BYTES_MAX: u64 = 4 << 20;
+
+/// The last writes of a killed importer may still be running. So a target must be quiet in one of several periods.
+const QUIET_PERIOD: Duration = Duration::from_millis(50);
+const QUIET_PERIODS_MAX: u32 = 20;
+
 const WARNINGS_MAX: usize = 1000;
 
 pub struct Pair<'a> {
@@ -20,14 +29,18 @@ pub struct Pair<'a> {
     pub operator: &'a mut dyn Operator,
     pub source: Side,
     pub target: Side,
-    /// Whether the source answers `MEMORY USAGE`.
-    pub has_sizes: bool,
+    pub sample: Sample,
+    pub ownership: Ownership,
     /// Whether the writers wait for the import, which therefore does not rest.
     pub is_urgent: bool,
     /// When it has to give up.
     pub deadline: Option<Instant>,
-    /// Whether a signal no longer interrupts it.
-    pub is_ending: bool,
+    /// The number of signals that do not interrupt it any more.
+    pub stops_handled: u32,
+    /// Whether it will ask the operator, and so has to give up if no answer can come.
+    pub needs_input: bool,
+    /// The sum of its rests.
+    pub rested: Duration,
     /// The warnings that were given.
     warnings: BTreeSet<String>,
 }
@@ -38,19 +51,22 @@ impl<'a> Pair<'a> {
             return Err(ImportError::TtlMaxUnused);
         }
         let mut source = Side::open(&job.source, "source")?;
-        let target = Side::open(&job.target, "target")?;
-        let has_sizes = optional(source.call_for(0, b"", &[b"MEMORY", b"USAGE", b""]))?.is_some();
-        let warnings = BTreeSet::new();
+        let mut target = Side::open(&job.target, "target")?;
+        source.roles.has_sentinels = clients::has_sentinels(&mut source)?;
+        target.roles.has_sentinels = clients::has_sentinels(&mut target)?;
         Ok(Pair {
             job,
             operator,
+            sample: Sample::take(&mut source)?,
+            ownership: if job.merges { Ownership::none() } else { Ownership::All },
             source,
             target,
-            has_sizes,
             is_urgent: false,
             deadline: None,
-            is_ending: false,
-            warnings,
+            stops_handled: 0,
+            needs_input: false,
+            rested: Duration::ZERO,
+            warnings: BTreeSet::new(),
         })
     }
 
@@ -75,6 +91,38 @@ impl<'a> Pair<'a> {
         addresses
             .iter()
             .try_for_each(|address| self.target.with_link(address, |link| crate::link::select(link, highest)))
+    }
+
+    /// What the operator should know about the source before a copy.
+    pub fn caveats(&self) -> Vec<String> {
+        let source = &self.source;
+        let has =
+            |name, part| source.primaries.values().any(|info| info.get(name).is_some_and(|value| value.contains(part)));
+        let mut caveats = Vec::new();
+        if source.roles.has_sentinels {
+            caveats
+                .push("Sentinels watch the source. They keep naming it, so clients that ask them need a new setting");
+        }
+        if has("master_link_status", "down") {
+            caveats.push("the source is a replica that has lost its primary, so its keys may be outdated");
+        }
+        if source.version < (7, 2)
+            && source.sum("maxmemory") > 0
+            && (has("maxmemory_policy", "lru") || has("maxmemory_policy", "lfu"))
+        {
+            caveats.push("before Redis 7.2, a copy counts as a use of each key, which changes what the source evicts");
+        }
+        caveats.into_iter().map(str::to_owned).collect()
+    }
+
+    /// Whether the import may overwrite a key of the target.
+    pub fn may_overwrite(&self, database: u64, key: &[u8]) -> bool {
+        self.job.replaces || self.ownership.has(database, key)
+    }
+
+    /// The most memory of the values in one reply. It counts against the source's limit, which must not evict for it.
+    pub fn read_bytes_max(&self) -> u64 {
+        (self.source.room() / 4).clamp(READ_BYTES_MIN, READ_BYTES_MAX)
     }
 
     /// Whether keys have tags and flags on both sides.
@@ -110,18 +158,50 @@ impl<'a> Pair<'a> {
         self.operator.notify(Event::Progress(progress));
         let busy = std::mem::take(&mut self.source.busy);
         if !self.is_urgent {
-            rest(busy, self.job);
+            self.rested += rest(busy, self.job);
         }
         if self.deadline.is_some_and(|deadline| Instant::now() > deadline) {
             return Err(ImportError::PauseTooLong(self.job.pause_max));
         }
-        if self.operator.wants_stop() && !self.is_ending { Err(ImportError::Stopped) } else { Ok(()) }
+        check_interruptions(self.operator, self.stops_handled)?;
+        if self.needs_input && self.operator.has_lost_input() { Err(ImportError::InputClosed) } else { Ok(()) }
+    }
+}
+
+/// Fails after a hangup, or after more signals than were handled.
+pub fn check_interruptions(operator: &dyn Operator, stops_handled: u32) -> Result<(), ImportError> {
+    if operator.interruptions().has_hung_up() {
+        return Err(ImportError::HungUp);
+    }
+    if operator.interruptions().stops() > stops_handled { Err(ImportError::Stopped) } else { Ok(()) }
+}
+
+/// Fails unless the import may write to the target. Without `--merge`, it also starts to look for other writers, and returns
+/// whether the target allows that.
+pub fn take_target(target: &mut Side, job: &ImportCommand) -> Result<bool, ImportError> {
+    target.is_written = true;
+    let mut periods = 0;
+    loop {
+        let is_audited = !job.merges && target.start_audit()?;
+        if let (keys @ 1.., false) = (target.key_count(), job.accepts_keys()) {
+            return Err(ImportError::NotEmpty(keys));
+        }
+        if is_audited && job.replaces {
+            std::thread::sleep(QUIET_PERIOD);
+        }
+        periods += 1;
+        match target.check_no_writers() {
+            Err(ImportError::ForeignWrites(_)) if periods < QUIET_PERIODS_MAX => {}
+            checked => return checked.map(|()| is_audited),
+        }
     }
 }
 
 /// Sleeps after the source was `busy` with the import, so that this stays within its share of the time. A source that
-/// serves many others takes longer, and so gets more rest.
-pub fn rest(busy: Duration, job: &ImportCommand) {
+/// serves many others takes longer, and so gets more rest. Returns the time.
+pub fn rest(busy: Duration, job: &ImportCommand) -> Duration {
     let percent = u32::from(job.source_load_percent);
-    std::thread::sleep((busy * (100 - percent) / percent).min(REST_MAX));
+    let time = (busy * (100 - percent) / percent).min(REST_MAX);
+    std::thread::sleep(time);
+    time
 }

@@ -1,23 +1,33 @@
 //! Holds back the writes of the source.
 //!
-//! The pause is short and renewed by a thread, so the source serves again soon after the importer has died.
+//! The pause is short and renewed by a thread, so the source serves again soon after the importer has died. That thread
+//! also enforces the time limit and obeys signals, since the main thread may be waiting for a node.
 
-use crate::ImportError;
-use crate::link::{CLIENT_NAME, optional};
 use crate::side::Side;
-use larder_remote::NodeConnection;
+use crate::{ImportError, clients};
+use larder_process::interruptions::Interruptions;
+use larder_remote::{Endpoint, NodeConnection};
+use std::collections::BTreeMap;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 const PAUSE: Duration = Duration::from_secs(10);
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Sentinel reconnects at once only if its connection is over a second old.
+const SENTINEL_INTERVAL: Duration = Duration::from_millis(1100);
+
+/// A node that does not answer must not keep the others from being renewed or resumed.
+const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Ends the pause when it is dropped.
 pub struct Pause {
     pub started: Instant,
-    /// Tells the thread to end the pause, and whether to close the clients' connections first.
-    end: mpsc::Sender<bool>,
+    addresses: Vec<String>,
+    /// Starts the time for the switch. Closing it ends the pause.
+    switch: Option<mpsc::Sender<Duration>>,
     thread: Option<JoinHandle<Result<(), ImportError>>>,
 }
 
@@ -29,92 +39,155 @@ pub fn is_possible(source: &mut Side) -> Result<bool, ImportError> {
     }
 }
 
+/// Fails if a pause would make Sentinels fail over.
+pub fn check_sentinels(source: &mut Side) -> Result<(), ImportError> {
+    source.roles.has_sentinels |= clients::has_sentinels(source)?;
+    if source.roles.has_sentinels && !clients::can_release_sentinels(source)? {
+        return Err(ImportError::Sentinels(source.nodes.endpoint.address.clone()));
+    }
+    Ok(())
+}
+
 impl Pause {
-    /// Returns when all primaries have paused.
-    pub fn begin(source: &Side) -> Result<Pause, ImportError> {
-        let links = source.primaries.keys().map(|address| source.nodes.endpoint.connect_to(address));
-        let mut nodes = PausedNodes { links: links.collect::<Result<_, _>>()?, closes_clients: false };
+    /// Returns when all primaries have paused. The pause ends after `limit` or at any signal, until [`Pause::hold`].
+    pub fn begin(source: &Side, limit: Duration, interruptions: &Interruptions) -> Result<Pause, ImportError> {
+        let mut nodes = PausedNodes { endpoint: source.nodes.endpoint.clone(), links: BTreeMap::new() };
+        nodes.endpoint.timeouts.connect_timeout = Some(NODE_TIMEOUT);
+        nodes.endpoint.timeouts.read_timeout = Some(NODE_TIMEOUT);
+        for address in source.primaries.keys() {
+            nodes.links.insert(address.clone(), nodes.endpoint.connect_to(address)?);
+        }
         let started = Instant::now();
         nodes.pause()?;
-        let (end, has_ended) = mpsc::channel();
-        let renew = move || {
-            let mut renewed = started;
-            loop {
-                let (order, sent) = (has_ended.recv_timeout(RENEWAL_INTERVAL), Instant::now());
-                nodes.pause()?;
-                if std::mem::replace(&mut renewed, sent).elapsed() >= PAUSE {
-                    return Err(ImportError::PauseLapsed);
-                }
-                if order != Err(RecvTimeoutError::Timeout) {
-                    nodes.closes_clients = order == Ok(true);
-                    return nodes.resume();
-                }
-            }
+        let (switch, orders) = mpsc::channel();
+        let keeper = PauseKeeper {
+            nodes,
+            orders,
+            interruptions: interruptions.clone(),
+            has_sentinels: source.roles.has_sentinels,
         };
-        let thread =
-            std::thread::Builder::new().name("larder-pause".into()).spawn(renew).map_err(ImportError::Thread)?;
-        Ok(Pause { started, end, thread: Some(thread) })
+        let thread = std::thread::Builder::new().name("larder-pause".into());
+        let thread = thread.spawn(move || keeper.run(started, limit)).map_err(ImportError::Thread)?;
+        let addresses = source.primaries.keys().cloned().collect();
+        Ok(Pause { started, addresses, switch: Some(switch), thread: Some(thread) })
     }
 
-    pub fn has_lapsed(&self) -> bool {
-        self.thread.as_ref().is_none_or(JoinHandle::is_finished)
+    /// Lets the pause last for `limit` from now. SIGTERM and SIGINT are then left to the caller.
+    pub fn hold(&self, limit: Duration) {
+        if let Some(switch) = &self.switch {
+            // If the thread has ended, the next check tells why.
+            _ = switch.send(limit);
+        }
     }
 
-    /// Ends the pause. With `closes_clients`, writes that wait are not run.
-    pub fn end(&mut self, closes_clients: bool) -> Result<(), ImportError> {
-        // The thread has ended if the pause has lapsed.
-        _ = self.end.send(closes_clients);
+    /// Fails if the pause has ended, or if the source has a primary that it does not cover.
+    pub fn check(&mut self, source: &Side) -> Result<(), ImportError> {
+        let is_covered = source.map.primaries.iter().all(|address| self.addresses.contains(address));
+        if is_covered && self.thread.as_ref().is_some_and(|thread| !thread.is_finished()) {
+            return Ok(());
+        }
+        self.end().and(Err(ImportError::PauseLapsed))
+    }
+
+    /// Ends the pause. Fails with the reason if it had ended before.
+    pub fn end(&mut self) -> Result<(), ImportError> {
+        self.switch = None;
         self.thread.take().map_or(Ok(()), |thread| thread.join().unwrap_or(Err(ImportError::PauseLapsed)))
     }
 }
 
 impl Drop for Pause {
     fn drop(&mut self) {
-        // The pause also ends by itself.
-        _ = self.end(false);
+        _ = self.end();
     }
 }
 
+struct PauseKeeper {
+    nodes: PausedNodes,
+    orders: mpsc::Receiver<Duration>,
+    interruptions: Interruptions,
+    has_sentinels: bool,
+}
+
+impl PauseKeeper {
+    /// Renews the pause until it has to end.
+    fn run(mut self, started: Instant, pause_max: Duration) -> Result<(), ImportError> {
+        let mut deadline = started + pause_max;
+        let mut switch_max = None;
+        let mut renewed = started;
+        let mut release_due = started + RENEWAL_INTERVAL;
+        loop {
+            let order = self.orders.recv_timeout(POLL_INTERVAL);
+            let now = Instant::now();
+            if now - renewed >= PAUSE {
+                return Err(ImportError::PauseLapsed);
+            }
+            match order {
+                Ok(limit) => {
+                    switch_max = Some(limit);
+                    deadline = now + limit;
+                }
+                Err(RecvTimeoutError::Disconnected) => return Ok(()),
+                Err(RecvTimeoutError::Timeout) => {}
+            }
+            if self.interruptions.has_hung_up() {
+                return Err(ImportError::HungUp);
+            }
+            if switch_max.is_none() && self.interruptions.stops() > 0 {
+                return Err(ImportError::Stopped);
+            }
+            if now >= deadline {
+                return Err(switch_max.map_or(ImportError::PauseTooLong(pause_max), ImportError::SwitchTooLong));
+            }
+            if now - renewed >= RENEWAL_INTERVAL {
+                match self.nodes.pause() {
+                    Ok(()) if renewed.elapsed() < PAUSE => renewed = now,
+                    Ok(()) => return Err(ImportError::PauseLapsed),
+                    Err(error) if error.is_temporary() => {}
+                    Err(error) => return Err(error),
+                }
+            }
+            if self.has_sentinels && now >= release_due {
+                release_due = now + SENTINEL_INTERVAL;
+                // If this fails and Sentinel promotes a replica, the check of the roles notices that.
+                _ = self.nodes.on_each(clients::release_sentinels);
+            }
+        }
+    }
+}
+
+/// Resumes the nodes when it is dropped.
 struct PausedNodes {
-    links: Vec<NodeConnection>,
-    closes_clients: bool,
+    endpoint: Endpoint,
+    links: BTreeMap<String, NodeConnection>,
 }
 
 impl PausedNodes {
     fn pause(&mut self) -> Result<(), ImportError> {
         let time = PAUSE.as_millis().to_string();
-        for link in &mut self.links {
-            link.call(&["CLIENT", "PAUSE", &time, "WRITE"])?;
-        }
-        Ok(())
+        self.on_each(|link| Ok(link.call(&["CLIENT", "PAUSE", &time, "WRITE"]).map(drop)?))
     }
 
-    fn resume(&mut self) -> Result<(), ImportError> {
+    /// Works on all nodes, even if one fails. A pause outlives its connection, so a lost one is replaced.
+    fn on_each(&mut self, work: impl Fn(&mut NodeConnection) -> Result<(), ImportError>) -> Result<(), ImportError> {
         let mut result = Ok(());
-        for mut link in std::mem::take(&mut self.links) {
-            if self.closes_clients {
-                result = result.and(link.call(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]).map(drop));
+        for (address, link) in &mut self.links {
+            let mut outcome = work(link);
+            if matches!(outcome, Err(ImportError::Connection { .. })) {
+                outcome = self.endpoint.connect_to(address).map_err(ImportError::from).and_then(|fresh| {
+                    *link = fresh;
+                    work(link)
+                });
             }
-            result = result.and(link.call(&["CLIENT", "UNPAUSE"]).map(drop));
+            result = result.and(outcome);
         }
-        Ok(result?)
+        result
     }
 }
 
 impl Drop for PausedNodes {
     fn drop(&mut self) {
-        _ = self.resume();
+        // The pause also ends by itself.
+        _ = self.on_each(|link| Ok(link.call(&["CLIENT", "UNPAUSE"]).map(drop)?));
     }
-}
-
-/// The addresses of the clients of the primaries, without the importer and the source's own nodes.
-pub fn other_clients(source: &Side) -> Result<Vec<String>, ImportError> {
-    let mut addresses = Vec::new();
-    for address in source.primaries.keys() {
-        let list = optional(source.nodes.endpoint.connect_to(address)?.call(&["CLIENT", "LIST", "TYPE", "normal"]))?;
-        let list = String::from_utf8_lossy(list.as_ref().and_then(|list| list.as_bytes()).unwrap_or_default());
-        let others = list.lines().filter(|line| !line.contains(&format!(" name={CLIENT_NAME} ")));
-        addresses.extend(others.filter_map(|line| Some(line.split_once(" addr=")?.1.split(' ').next()?.to_owned())));
-    }
-    Ok(addresses)
 }

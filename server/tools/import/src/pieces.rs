@@ -1,19 +1,36 @@
 //! Reads and writes a large value in pieces, since its `DUMP` would block the source and fill the importer's memory.
 
 use crate::ImportError;
-use crate::digest::Digest;
-use crate::link::optional;
+use crate::digest::LargeDigest;
 use crate::side::{Request, Side};
 use crate::values::with_field_expiry;
 use larder_base::number::parse_f64;
 use larder_wire::resp::{Bytes, Reply};
-use larder_wire::slot;
 
-/// The size that pieces aim at, and their most elements.
-const PIECE_BYTES: usize = 256 << 10;
+/// The most bytes and elements that pieces aim at.
+const PIECE_BYTES_MAX: u64 = 256 << 10;
 const ELEMENTS_MAX: usize = 1000;
 
-/// The types that ordinary commands can read and rebuild.
+/// How much to ask for in one request.
+#[derive(Clone, Copy)]
+pub struct PieceSize {
+    bytes: usize,
+    /// The number of elements, which follows from the size of the earlier ones.
+    pub count: usize,
+}
+
+impl PieceSize {
+    pub fn within(bytes_max: u64) -> PieceSize {
+        PieceSize { bytes: bytes_max.min(PIECE_BYTES_MAX) as usize, count: 1 }
+    }
+
+    /// Adapts to the bytes that the last request has brought.
+    pub fn adapt(&mut self, bytes: usize) {
+        self.count = (self.count * self.bytes / bytes.max(1)).clamp(1, ELEMENTS_MAX.min(4 * self.count));
+    }
+}
+
+/// The types that consist of elements alone. Streams have [their own module](crate::streams).
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum ValueType {
     String,
@@ -24,16 +41,16 @@ pub enum ValueType {
 }
 
 impl ValueType {
-    /// `None` for other types, and for a missing key.
-    pub fn of(side: &mut Side, database: u64, key: &[u8]) -> Result<Option<ValueType>, ImportError> {
-        Ok(match optional(side.call_for(database, key, &[b"TYPE", key]))?.as_ref().and_then(Reply::as_bytes) {
-            Some(b"string") => Some(ValueType::String),
-            Some(b"list") => Some(ValueType::List),
-            Some(b"set") => Some(ValueType::Set),
-            Some(b"hash") => Some(ValueType::Hash),
-            Some(b"zset") => Some(ValueType::SortedSet),
+    /// From the reply to `TYPE`.
+    pub fn named(name: &[u8]) -> Option<ValueType> {
+        match name {
+            b"string" => Some(ValueType::String),
+            b"list" => Some(ValueType::List),
+            b"set" => Some(ValueType::Set),
+            b"hash" => Some(ValueType::Hash),
+            b"zset" => Some(ValueType::SortedSet),
             _ => None,
-        })
+        }
     }
 }
 
@@ -43,8 +60,7 @@ pub struct PieceReader<'a> {
     key: &'a [u8],
     /// A cursor or an offset. `None` at the end.
     position: Option<u64>,
-    /// The elements to ask for, which follows from the size of the earlier ones.
-    count: usize,
+    size: PieceSize,
 }
 
 pub struct Piece {
@@ -55,14 +71,18 @@ pub struct Piece {
 }
 
 impl<'a> PieceReader<'a> {
-    pub fn new(kind: ValueType, database: u64, key: &'a [u8]) -> Self {
-        Self { kind, database, key, position: Some(0), count: if kind == ValueType::String { PIECE_BYTES } else { 1 } }
+    pub fn new(kind: ValueType, database: u64, key: &'a [u8], mut size: PieceSize) -> Self {
+        if kind == ValueType::String {
+            size.count = size.bytes;
+        }
+        Self { kind, database, key, position: Some(0), size }
     }
 
     pub fn next(&mut self, side: &mut Side) -> Result<Option<Piece>, ImportError> {
         let (Some(position), key) = (self.position, self.key) else { return Ok(None) };
-        let end = position.saturating_add(self.count as u64);
-        let [start, last, count] = [position, end - 1, self.count as u64].map(|number| number.to_string().into_bytes());
+        let end = position.saturating_add(self.size.count as u64);
+        let [start, last, count] =
+            [position, end - 1, self.size.count as u64].map(|number| number.to_string().into_bytes());
         let words: &[&[u8]] = match self.kind {
             ValueType::String => &[b"GETRANGE", key, &start, &last],
             ValueType::List => &[b"LRANGE", key, &start, &last],
@@ -78,17 +98,16 @@ impl<'a> PieceReader<'a> {
         };
         let reply = side.call_for(self.database, key, words)?;
         let (words, next) = match (&reply, reply.as_slice().unwrap_or_default()) {
-            (Reply::Bulk(text), _) => (vec![text.clone()], (text.len() == self.count).then_some(end)),
+            (Reply::Bulk(text), _) => (vec![text.clone()], (text.len() == self.size.count).then_some(end)),
             (_, [Reply::Bulk(cursor), Reply::Array(found)]) => {
                 let cursor = str::from_utf8(cursor).ok().and_then(|cursor| cursor.parse().ok());
                 (bulks(found), cursor.filter(|cursor| *cursor != 0))
             }
-            (_, elements) => (bulks(elements), (elements.len() == self.count).then_some(end)),
+            (_, elements) => (bulks(elements), (elements.len() == self.size.count).then_some(end)),
         };
         self.position = next;
         if self.kind != ValueType::String {
-            let bytes = words.iter().map(Bytes::len).sum::<usize>().max(1);
-            self.count = (self.count * PIECE_BYTES / bytes).clamp(1, ELEMENTS_MAX.min(4 * self.count));
+            self.size.adapt(words.iter().map(Bytes::len).sum());
         }
         let mut expiries_ms = Vec::new();
         if self.kind == ValueType::Hash && !words.is_empty() {
@@ -134,24 +153,28 @@ impl Piece {
         (!arguments.is_empty()).then_some(request)
     }
 
-    pub fn add_to(&self, digest: &mut Digest, horizon_ms: i64) {
+    pub fn add_to(&self, digest: &mut LargeDigest) {
         match self.kind {
-            ValueType::String | ValueType::List => self.words.iter().for_each(|word| digest.append(word)),
-            ValueType::Set => self.words.iter().for_each(|member| digest.add(member)),
+            ValueType::String | ValueType::List => {
+                for word in &self.words {
+                    digest.lasting.append(word);
+                }
+            }
+            ValueType::Set => {
+                for member in &self.words {
+                    digest.lasting.add(member);
+                }
+            }
             ValueType::Hash => {
-                self.fields()
-                    .for_each(|(field, value, expiry_ms)| digest.add_field(field, value, expiry_ms, horizon_ms));
+                for (field, value, expiry_ms) in self.fields() {
+                    digest.add_field(field, value, expiry_ms);
+                }
             }
             ValueType::SortedSet => {
-                let score = |text: &[u8]| parse_f64(text).unwrap_or(f64::NAN);
-                self.words.chunks_exact(2).for_each(|pair| digest.add_scored(&pair[0], score(&pair[1])));
+                for pair in self.words.chunks_exact(2) {
+                    digest.lasting.add_scored(&pair[0], parse_f64(&pair[1]).unwrap_or(f64::NAN));
+                }
             }
         }
     }
-}
-
-/// The name under which a value is put together. It has the slot of the key, so that it can be renamed.
-pub fn temporary_name(key: &[u8]) -> Vec<u8> {
-    let name = |number: u32| format!("larder-import:{number}").into_bytes();
-    (0..).map(name).find(|name| slot::of(name) == slot::of(key)).unwrap_or_default()
 }

@@ -1,6 +1,8 @@
 //! What an import tells its operator, while it runs and at the end.
 
 use crate::ImportError;
+use larder_base::memory::rounded;
+use larder_process::interruptions::Interruptions;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -14,11 +16,13 @@ const NAMED_BYTES_MAX: usize = 8 << 20;
 pub trait Operator {
     fn notify(&mut self, event: Event<'_>);
 
-    /// Whether a signal asks the import to end.
-    fn wants_stop(&self) -> bool;
+    fn interruptions(&self) -> &Interruptions;
 
     /// Takes the input since the last call, without waiting.
     fn take_input(&mut self) -> OperatorInput;
+
+    /// Whether no line will ever come. Lines that have come are dropped, since they answer no question.
+    fn has_lost_input(&mut self) -> bool;
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,6 +53,8 @@ pub enum Event<'a> {
     },
     /// The target is equal to the source, whose writes have been paused for this long. The pause lasts until a line of input.
     Switch(Duration),
+    /// The clients have this much time left to switch.
+    Switching(Duration),
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -71,6 +77,17 @@ pub enum KeyProblem {
     Refused(String),
     #[error("it is large, and changes while it is read; --cutover copies it during the pause")]
     Busy,
+    #[error("it breaks the connection to {0}. Check proto-max-bulk-len and the limits for clients' buffers there")]
+    BreaksConnection(String),
+    #[error(
+        "it can only be read whole, and takes {} while the source has {} free. Raise the source's maxmemory",
+        rounded(*.bytes), rounded(*.room)
+    )]
+    NoRoom { bytes: u64, room: u64 },
+    #[error("the target has another value under this name; --replace would overwrite it")]
+    Taken,
+    #[error("memcached's text protocol cannot name a key of over 186 bytes with spaces or control characters")]
+    Unnameable,
     #[error("the target lacks it")]
     Missing,
     #[error("the source lacks it")]
@@ -82,6 +99,8 @@ pub enum KeyProblem {
     #[error("the tags or flags differ")]
     Labels,
     #[error("it was written on the source during the pause")]
+    WriteInPause,
+    #[error("it was written on the source after the pause")]
     LateWrite,
 }
 
@@ -117,8 +136,8 @@ impl KeyProblems {
         was_there
     }
 
-    pub(crate) fn contains(&self, database: u64, key: &[u8]) -> bool {
-        self.named.contains_key(&(key.to_vec(), database))
+    pub(crate) fn get(&self, database: u64, key: &[u8]) -> Option<&KeyProblem> {
+        if self.named.is_empty() { None } else { self.named.get(&(key.to_vec(), database)) }
     }
 }
 

@@ -1,6 +1,9 @@
 //! The source or the target: a server or a cluster, and requests that follow their keys.
 
+use crate::audit::{WriteAudit, WriteCalls};
+use crate::history::{self, History};
 use crate::link::{self, optional};
+use crate::roles::Roles;
 use crate::{ImportError, endpoint};
 use larder_base::info::Info;
 use larder_remote::{NodeConnection, NodeError, Nodes, SlotOwners, host_of, join_address};
@@ -21,6 +24,11 @@ pub fn all_slots() -> Slots {
     (0..SLOTS).collect()
 }
 
+/// The slots of a node.
+pub fn slots_of(map: &SlotOwners, address: &str) -> Slots {
+    (0..SLOTS).filter(|&slot| map.owner(slot.into()).is_ok_and(|owner| owner == address)).collect()
+}
+
 /// Commands for the keys of one slot, which run in order.
 pub struct Request {
     slot: usize,
@@ -29,7 +37,11 @@ pub struct Request {
 
 impl Request {
     pub fn new(key: &[u8], words: &[&[u8]]) -> Request {
-        Request { slot: slot::of(key).index(), commands: Vec::new() }.and(words)
+        Request::empty(key).and(words)
+    }
+
+    pub fn empty(key: &[u8]) -> Request {
+        Request { slot: slot::of(key).index(), commands: Vec::new() }
     }
 
     pub fn and(mut self, words: &[&[u8]]) -> Request {
@@ -38,6 +50,17 @@ impl Request {
         self.commands.push(encoded);
         self
     }
+
+    /// The name of each command, which is the third line of its encoding.
+    fn names(&self) -> impl Iterator<Item = &[u8]> {
+        self.commands.iter().filter_map(|command| Some(command.split(|byte| *byte == b'\n').nth(2)?.trim_ascii_end()))
+    }
+}
+
+/// The reply to a `SCAN`.
+pub struct ScanStep {
+    pub cursor: Vec<u8>,
+    pub keys: Vec<Vec<u8>>,
 }
 
 /// A side as it was at the last [`Side::refresh`].
@@ -52,19 +75,27 @@ pub struct Side {
     pub primaries: BTreeMap<String, Info>,
     /// The databases that were ever seen with keys.
     pub databases: BTreeSet<u64>,
-    /// Keys that were evicted since the side was opened.
-    pub evicted: u64,
-    /// Slots whose keys may have changed unseen: by a new owner, or on a node whose connection was lost.
+    /// What has happened to its data since it was opened.
+    pub history: History,
+    pub roles: Roles,
+    /// Counts the writes of other clients, if that is wanted and possible.
+    pub audit: Option<WriteAudit>,
+    /// Slots whose keys may have changed unseen: by a new owner, or by writes that were cut off.
     pub doubtful: Slots,
+    /// Whether the import writes to this side.
+    pub is_written: bool,
     /// The time spent waiting for the nodes, without that of the network.
     pub busy: Duration,
 }
 
 impl Side {
     pub fn open(url: &str, name: &'static str) -> Result<Side, ImportError> {
-        // An idle connection stays, since its loss shows that the node may have restarted.
+        // No connection is replaced silently, so each process that is read has first been seen by a refresh.
         let nodes = Nodes::open(endpoint::parse(url, name)?, Duration::MAX)?;
         let guide = nodes.endpoint.address.clone();
+        if nodes.info.is("redis_mode", "sentinel") || nodes.info.is("server_mode", "sentinel") {
+            return Err(ImportError::IsSentinel(guide, name));
+        }
         let mut version =
             nodes.info.get("redis_version").unwrap_or_default().split('.').map(|part| part.parse().unwrap_or(0));
         let mut side = Side {
@@ -74,8 +105,11 @@ impl Side {
             guide,
             primaries: BTreeMap::new(),
             databases: BTreeSet::new(),
-            evicted: 0,
+            history: History::default(),
+            roles: Roles::new(name),
+            audit: None,
             doubtful: Slots::new(),
+            is_written: false,
             busy: Duration::ZERO,
         };
         side.refresh()?;
@@ -92,6 +126,10 @@ impl Side {
             nodes.sort_by_key(|address| (**address <= self.guide, *address));
             self.guide = nodes[0].clone();
         }
+        if !self.nodes.is_cluster() {
+            let info = if refreshed.is_ok() { self.primaries.values().next() } else { None };
+            self.roles.check(&self.nodes.endpoint, info)?;
+        }
         refreshed
     }
 
@@ -102,8 +140,14 @@ impl Side {
         let address = self.guide.clone();
         let map = self.with_link(&address, |link| Ok(link.slot_owners()?))?;
         map.check_complete().map_err(|error| ImportError::Unavailable { address, reason: error.to_string() })?;
-        self.doubtful
-            .extend((0..SLOTS).filter(|&slot| map.owner(slot.into()).ok() != self.map.owner(slot.into()).ok()));
+        for slot in 0..SLOTS {
+            if let (Ok(old), Ok(new)) = (self.map.owner(slot.into()), map.owner(slot.into()))
+                && old != new
+            {
+                self.doubtful.insert(slot);
+                self.history.note_move(slot, old);
+            }
+        }
         self.nodes.close(|address| map.nodes().all(|node| node != address));
         self.map = map;
         Ok(())
@@ -120,22 +164,73 @@ impl Side {
             }
             self.databases.extend(info.databases().map(|(number, _)| number));
             if let Some(before) = self.primaries.get(&address) {
-                self.evicted += info.number("evicted_keys").saturating_sub(before.number("evicted_keys"));
                 // Tracking does not report SWAPDB.
                 let swaps = |info: &Info| info.calls().find(|(name, _)| *name == "swapdb").map(|(_, calls)| calls);
-                if swaps(&info) != swaps(before) {
+                if swaps(&info) != swaps(before) || info.get("run_id") != before.get("run_id") {
                     self.doubt(&address);
                 }
             }
             self.primaries.insert(address, info);
         }
+        self.history.update(&self.primaries, &self.map);
         Ok(())
+    }
+
+    /// Counts the write commands of other clients from now on. Returns false if the side does not tell them.
+    pub fn start_audit(&mut self) -> Result<bool, ImportError> {
+        self.refresh()?;
+        let has_counts = self.primaries.values().all(|info| info.calls().next().is_some());
+        let is_possible = has_counts && self.command_flags("set")?.is_some();
+        self.audit = is_possible.then(|| WriteAudit::new(&self.primaries));
+        Ok(is_possible)
+    }
+
+    /// The write commands of other clients, from the start of the audit to the last [`Side::refresh`].
+    pub fn foreign_writes(&mut self) -> Result<WriteCalls, ImportError> {
+        let unknown = self.audit.as_ref().map(|audit| audit.unclassified(&self.primaries)).unwrap_or_default();
+        for name in unknown {
+            let flags = self.command_flags(&name)?;
+            if let Some(audit) = &mut self.audit {
+                audit.classify(name, flags.as_deref());
+            }
+        }
+        Ok(self.audit.as_mut().map(|audit| audit.update(&self.primaries)).unwrap_or_default())
+    }
+
+    /// Fails if another client has written since the start of the audit.
+    pub fn check_no_writers(&mut self) -> Result<(), ImportError> {
+        if self.audit.is_none() {
+            return Ok(());
+        }
+        self.refresh()?;
+        let writes = self.foreign_writes()?;
+        if writes.is_empty() { Ok(()) } else { Err(ImportError::ForeignWrites(writes)) }
+    }
+
+    /// `None` if the side refuses to tell. An unknown command has none.
+    fn command_flags(&mut self, name: &str) -> Result<Option<Vec<Reply>>, ImportError> {
+        let flags = |reply: &Reply| Some(reply.as_slice()?.first()?.as_slice()?.get(2)?.as_slice()?.to_vec());
+        Ok(self.ask(&["COMMAND", "INFO", name])?.map(|reply| flags(&reply).unwrap_or_default()))
+    }
+
+    /// The memory that the replies to the import may take on any primary without doing harm.
+    pub fn room(&self) -> u64 {
+        let mut room = u64::MAX;
+        for info in self.primaries.values() {
+            let limit = info.number("maxmemory");
+            if limit > 0 {
+                let used = info.number("used_memory").saturating_sub(info.number("mem_not_counted_for_evict"));
+                // A cache that evicts in normal operation is always full. It can lend the place of its coldest keys.
+                let lent = if info.number("evicted_keys") > 0 { limit / 25 } else { 0 };
+                room = room.min(limit.saturating_sub(used).max(lent));
+            }
+        }
+        room
     }
 
     /// Marks the slots of a node as [`Side::doubtful`].
     pub fn doubt(&mut self, address: &str) {
-        self.doubtful
-            .extend((0..SLOTS).filter(|&slot| self.map.owner(slot.into()).is_ok_and(|owner| owner == address)));
+        self.doubtful.append(&mut slots_of(&self.map, address));
     }
 
     /// The address of a single server that is a replica.
@@ -146,7 +241,7 @@ impl Side {
     }
 
     pub fn key_count(&self) -> u64 {
-        self.primaries.values().flat_map(Info::databases).map(|(_, keys)| keys).sum()
+        history::key_count(&self.primaries)
     }
 
     /// The sum of a field of `INFO` over the primaries with slots.
@@ -169,10 +264,27 @@ impl Side {
         let result = work(self.nodes.at(address)?);
         if matches!(result, Err(ImportError::Connection { .. })) {
             self.nodes.close(|open| open == address);
-            // The node may have restarted, or may still run writes of this connection.
-            self.doubt(address);
+            // The node may still run writes of this connection.
+            if self.is_written {
+                self.doubt(address);
+            }
         }
         result
+    }
+
+    /// One step of a walk over the keys of a node, which starts and ends with the cursor `0`.
+    pub fn scan(&mut self, address: &str, database: u64, cursor: &[u8], count: usize) -> Result<ScanStep, ImportError> {
+        let started = Instant::now();
+        let (reply, network) = self.with_link(address, |link| {
+            link::select(link, database)?;
+            Ok((link.call(&[b"SCAN", cursor, b"COUNT", count.to_string().as_bytes()])?, link.round_trip))
+        })?;
+        self.busy += started.elapsed().saturating_sub(network);
+        let Some([Reply::Bulk(cursor), Reply::Array(found)]) = reply.as_slice() else {
+            return Err(ImportError::UnexpectedReply { address: address.to_owned(), request: "SCAN" });
+        };
+        let keys = found.iter().filter_map(Reply::as_bytes).map(<[u8]>::to_vec).collect();
+        Ok(ScanStep { cursor: cursor.to_vec(), keys })
     }
 
     /// Sends a command without keys to a node. An error reply is an error.
@@ -197,7 +309,7 @@ impl Side {
     pub fn run(&mut self, database: u64, requests: &[Request]) -> Result<Vec<Vec<Reply>>, ImportError> {
         let mut replies = vec![Vec::new(); requests.len()];
         let mut routes: BTreeMap<&str, Vec<Route>> = BTreeMap::new();
-        for (index, request) in requests.iter().enumerate() {
+        for (index, request) in requests.iter().enumerate().filter(|(_, request)| !request.commands.is_empty()) {
             let owner = self.map.owner(request.slot).unwrap_or(&self.guide);
             routes.entry(owner).or_default().push(Route { index, is_asking: false });
         }
@@ -222,6 +334,13 @@ impl Side {
         let (started, mut network, mut failure) = (Instant::now(), Duration::ZERO, None);
         let mut sent = Vec::new();
         for (address, routes) in routes {
+            if let Some(audit) = &mut self.audit {
+                for Route { index, .. } in routes {
+                    for name in exchange.requests[*index].names().skip(exchange.replies[*index].len()) {
+                        audit.expect(name);
+                    }
+                }
+            }
             match self
                 .with_link(address, |link| link::select(link, database).and_then(|()| exchange.send(link, routes)))
             {

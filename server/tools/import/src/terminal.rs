@@ -2,15 +2,14 @@
 
 use crate::flags::{ImportCommand, ImportMode};
 use crate::{CheckReport, Event, ImportError, KeyProblems, Operator, OperatorInput, Progress, Report};
-use larder_base::memory;
 use larder_base::number::round_to;
 use larder_base::progress::ProgressLine;
 use larder_base::quote::push_quoted;
-use larder_process::signals::Signals;
+use larder_base::{duration, memory};
+use larder_process::interruptions::Interruptions;
 use serde_json::{Value, json};
-use std::io::{self, BufRead, Write};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, mpsc};
+use std::io::{self, BufRead, IsTerminal, Write};
+use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 /// The keys that are listed for people. JSON has more.
@@ -41,7 +40,7 @@ pub fn run(job: &ImportCommand) -> Result<(), ImportFailure> {
         job,
         line: ProgressLine::on_terminal(),
         shown_at: started,
-        stop: Signals::listen()?.into_flag()?,
+        interruptions: Interruptions::listen()?,
         input: None,
     };
     if job.mode == ImportMode::Check {
@@ -52,7 +51,7 @@ pub fn run(job: &ImportCommand) -> Result<(), ImportFailure> {
     let mut report = Report::default();
     let result = crate::run(job, &mut terminal, &mut report);
     let seconds = started.elapsed().as_secs_f64();
-    if result.is_ok() || job.json || report.copied + report.compared + report.not_copied.count() > 0 {
+    if result.is_ok() || job.json || report.copied + report.deleted + report.compared + report.not_copied.count() > 0 {
         let mut fields = report_json(&report, seconds);
         fields["error"] = json!(result.as_ref().err().map(ToString::to_string));
         terminal.print(fields, &report_text(&report, job.mode, seconds, result.is_ok()));
@@ -64,8 +63,8 @@ struct Terminal<'a> {
     job: &'a ImportCommand,
     line: ProgressLine,
     shown_at: Instant,
-    stop: Arc<AtomicBool>,
-    /// The lines of standard input. It is only read for a cutover, so that other imports can run in the background.
+    interruptions: Interruptions,
+    /// The lines of standard input. It is only read when a cutover asks, so that other imports can run in the background.
     input: Option<mpsc::Receiver<()>>,
 }
 
@@ -82,6 +81,31 @@ impl Terminal<'_> {
         }
         self.line.set("");
         _ = writeln!(io::stderr(), "warning: {text}");
+    }
+
+    fn show_ready(&mut self, can_pause: bool) {
+        let limit = duration::format(self.job.switch_max);
+        let text = match (can_pause, self.job.is_unattended) {
+            (true, false) => {
+                format!("Ready. Press Enter to pause the writes of the source. Clients then have {limit} to switch.")
+            }
+            (true, true) => format!("Ready. Pausing the writes of the source. Clients then have {limit} to switch."),
+            (false, false) => "Ready. The source cannot be paused: stop its writers, then press Enter.".to_owned(),
+            (false, true) => "Ready. The source cannot be paused, so its writers must have stopped.".to_owned(),
+        };
+        self.print(json!({"event": "ready", "can_pause": can_pause}), &text);
+    }
+
+    fn show_switch(&mut self, pause: Duration) {
+        let pause_ms = pause.as_millis() as u64;
+        let answer = if self.job.is_unattended { "send SIGTERM or press" } else { "press Enter or" };
+        self.print(
+            json!({"event": "switch", "pause_ms": pause_ms, "switch_max_ms": self.job.switch_max.as_millis() as u64}),
+            &format!(
+                "The target is equal to the source, after a pause of {pause_ms} ms. Point the clients at the target.\n\
+                 Then {answer} Ctrl-C, which disconnects the clients of the source and ends the pause."
+            ),
+        );
     }
 
     fn show(&mut self, Progress { scan, is_comparing, copied, waiting, lag }: Progress) {
@@ -124,30 +148,26 @@ impl Operator for Terminal<'_> {
                 json!({"event": "verified", "differences": differences}),
                 &format!("All keys are compared. Differences: {differences}."),
             ),
-            Event::Ready { can_pause } => self.print(
-                json!({"event": "ready", "can_pause": can_pause}),
-                if can_pause {
-                    "Ready. Press Enter to pause the writes of the source."
-                } else {
-                    "Ready. The source cannot be paused: stop its writers, then press Enter."
-                },
-            ),
-            Event::Switch(pause) => self.print(
-                json!({"event": "switch", "pause_ms": pause.as_millis() as u64}),
-                &format!(
-                    "The target is equal to the source, after a pause of {} ms. Point the clients at the target.\n\
-                     Then press Enter or Ctrl-C, which disconnects the clients of the source and ends the pause.",
-                    pause.as_millis()
-                ),
-            ),
+            Event::Ready { can_pause } => self.show_ready(can_pause),
+            Event::Switch(pause) => self.show_switch(pause),
+            Event::Switching(left) => self.line.set(&format!("writes are paused for {} s more", left.as_secs())),
         }
     }
 
-    fn wants_stop(&self) -> bool {
-        self.stop.load(Relaxed)
+    fn interruptions(&self) -> &Interruptions {
+        &self.interruptions
+    }
+
+    fn has_lost_input(&mut self) -> bool {
+        // Reading a terminal would stop a process in the background. Its loss brings a signal.
+        let is_read = self.input.is_some() || !io::stdin().is_terminal();
+        is_read && self.take_input() == OperatorInput::Closed
     }
 
     fn take_input(&mut self) -> OperatorInput {
+        if self.job.is_unattended {
+            return OperatorInput::None;
+        }
         let input = self.input.get_or_insert_with(|| {
             let (lines, input) = mpsc::sync_channel(LINES_MAX);
             std::thread::spawn(move || {

@@ -1,27 +1,26 @@
-//! Copies and compares given keys, with a bounded number of bytes in flight.
+//! Copies and compares given keys, each as a whole.
 
 use crate::digest::{Digest, without_footer};
 use crate::link::now_ms;
 use crate::pair::Pair;
-use crate::pieces::{self, PieceReader, ValueType};
-use crate::side::{Request, Side};
+use crate::side::Request;
 use crate::values::{self, Attributes, KeyState, ReadOptions, write_problem};
 use crate::watch::Watch;
 use crate::{ImportError, KeyProblem, Progress};
 use larder_persist::rdb::{self, LoadNote, value_type};
-use larder_wire::resp::Reply;
+use larder_wire::resp::{Bytes, Reply};
 
-/// Values that take more memory on the source are large.
-pub const LARGE_BYTES: u64 = 4 << 20;
+/// The size that is assumed if the source does not tell it. It is below that of any large value.
+const UNKNOWN_BYTES: u64 = 60 << 10;
 
-/// The size that is assumed if the source does not tell it.
-const UNKNOWN_BYTES: u64 = 64 << 10;
+/// The elements by which the source estimates a size. With its default of 5, a few long ones would go unnoticed.
+const SIZE_SAMPLES: &[u8] = b"10000";
 
 /// Expiry times may differ by this much. A key that expires as soon may be missing on one side.
-const EXPIRY_TOLERANCE_MS: i64 = 1000;
+pub const EXPIRY_TOLERANCE_MS: i64 = 1000;
 
-/// What a killed importer leaves of a large value expires after this time.
-const TEMPORARY_TTL_MS: &[u8] = b"600000";
+/// Larder reduces later expiry times to about this one, in the year 6429.
+const LARDER_EXPIRY_MS_MAX: i64 = 1 << 47;
 
 /// What became of a key on the target.
 pub enum CopyOutcome {
@@ -44,16 +43,27 @@ pub struct Transfer<'a, 'b> {
     pub progress: Progress,
 }
 
+/// A value on its way to the target.
+struct KeyCopy<'a> {
+    key: &'a [u8],
+    payload: Bytes,
+    attributes: Attributes,
+    /// The commands for what the payload lacks, which follow once it is written.
+    additions: Request,
+    /// Why it is not written.
+    problem: Option<KeyProblem>,
+}
+
 impl Transfer<'_, '_> {
     /// The memory of each key on the source, or `None` if it is missing.
     pub fn sizes(&mut self, keys: &[Vec<u8>]) -> Result<Vec<Option<u64>>, ImportError> {
         if !self.pair.source.databases.contains(&self.database) {
             return Ok(vec![None; keys.len()]);
         }
-        let has_sizes = self.pair.has_sizes;
+        let has_sizes = self.pair.sample.has_sizes;
         let request = |key: &Vec<u8>| {
             if has_sizes {
-                Request::new(key, &[b"MEMORY", b"USAGE", key])
+                Request::new(key, &[b"MEMORY", b"USAGE", key, b"SAMPLES", SIZE_SAMPLES])
             } else {
                 Request::new(key, &[b"EXISTS", key])
             }
@@ -67,138 +77,144 @@ impl Transfer<'_, '_> {
         Ok(replies.iter().map(size).collect())
     }
 
-    fn read_options(&self, value: bool) -> ReadOptions {
-        ReadOptions { value, labels: self.pair.has_labels() }
+    pub fn read_options(&self, value: bool) -> ReadOptions {
+        ReadOptions { value, labels: self.pair.has_labels(), idle_time: false }
     }
 
-    /// Copies whole values.
-    pub fn copy(&mut self, keys: &[&[u8]]) -> Result<Vec<CopyOutcome>, ImportError> {
-        let options = self.read_options(true);
+    /// Copies whole values. `are_new` says that the target probably lacks the keys. A key that fails keeps its old value.
+    pub fn copy(&mut self, keys: &[&[u8]], are_new: bool) -> Result<Vec<CopyOutcome>, ImportError> {
+        let options = ReadOptions { idle_time: self.pair.sample.has_idle_times, ..self.read_options(true) };
         let states = values::read(&mut self.pair.source, self.database, keys, options)?;
-        self.warn_of_rounding(keys, &states);
-        let request = |(key, state): (&&[u8], &KeyState)| match state {
-            KeyState::Present { payload, attributes } => {
-                values::restore(key, payload, attributes, self.pair.skew_ms(key))
+        let mut copies = Vec::new();
+        let mut absent = Vec::new();
+        for (&key, state) in keys.iter().zip(&states) {
+            match state {
+                KeyState::Present { payload, attributes } => {
+                    self.warn_of_rounding(key, payload);
+                    let additions = Request::empty(key);
+                    let attributes = attributes.clone();
+                    copies.push(KeyCopy { key, payload: payload.clone(), attributes, additions, problem: None });
+                }
+                KeyState::Absent => absent.push(key),
+                KeyState::Unreadable(_) => {}
             }
-            KeyState::Absent | KeyState::Unreadable(_) => Request::new(key, &[b"UNLINK", key]),
+        }
+        let mut written = self.write(copies, are_new)?.into_iter();
+        let mut deleted = self.delete(&absent)?.into_iter();
+        let outcome = |state| match state {
+            KeyState::Present { .. } => written.next(),
+            KeyState::Absent => deleted.next(),
+            KeyState::Unreadable(problem) => Some(CopyOutcome::Failed(problem)),
         };
-        let requests: Vec<Request> = keys.iter().zip(&states).map(request).collect();
-        let replies = self.pair.target.run(self.database, &requests)?;
-        let mut problems = replies.iter().map(|replies| write_problem(replies)).collect::<Result<Vec<_>, _>>()?;
-        self.copy_refused(keys, &states, &mut problems)?;
-        let outcome = |((state, problem), replies): ((KeyState, _), &Vec<Reply>)| match (state, problem) {
-            (KeyState::Unreadable(problem), _) | (_, Some(problem)) => CopyOutcome::Failed(problem),
-            (KeyState::Present { payload, .. }, _) => {
-                CopyOutcome::Written { bytes: payload.len() as u64, is_stream: values::is_stream(&payload) }
-            }
-            (KeyState::Absent, _) => deletion(replies),
-        };
-        Ok(states.into_iter().zip(problems).zip(&replies).map(outcome).collect())
+        Ok(states.into_iter().filter_map(outcome).collect())
     }
 
     /// Only Valkey's JSON documents can be more exact than their copies.
-    fn warn_of_rounding(&mut self, keys: &[&[u8]], states: &[KeyState]) {
-        let is_rounded = |state: &KeyState| {
-            matches!(state, KeyState::Present { payload, .. }
-                if payload.first() == Some(&value_type::MODULE_2) && rdb::notes_of(payload).contains(&LoadNote::RoundedNumbers))
-        };
-        if !self.pair.source.nodes.is_larder() && self.pair.target.nodes.is_larder() {
-            for (key, _) in keys.iter().zip(states).filter(|(_, state)| is_rounded(state)) {
-                self.pair.warn(&format!("in the document \"{}\", {}", key.escape_ascii(), LoadNote::RoundedNumbers));
-            }
+    fn warn_of_rounding(&mut self, key: &[u8], payload: &[u8]) {
+        if payload.first() == Some(&value_type::MODULE_2)
+            && !self.pair.source.nodes.is_larder()
+            && self.pair.target.nodes.is_larder()
+            && rdb::notes_of(payload).contains(&LoadNote::RoundedNumbers)
+        {
+            self.pair.warn(&format!("in the document \"{}\", {}", key.escape_ascii(), LoadNote::RoundedNumbers));
         }
     }
 
-    /// Tries the values that the target has refused in another format. Deletes the old values of those that still fail.
-    fn copy_refused(
-        &mut self,
-        keys: &[&[u8]],
-        states: &[KeyState],
-        problems: &mut [Option<KeyProblem>],
-    ) -> Result<(), ImportError> {
-        let (mut retried, mut requests) = (Vec::new(), Vec::new());
-        for (at, (key, state)) in keys.iter().zip(states).enumerate() {
-            let (KeyState::Present { payload, attributes }, Some(_)) = (state, &problems[at]) else { continue };
-            match values::restore_portably(key, payload, attributes, self.pair.skew_ms(key)) {
-                Ok(request) => {
-                    retried.push(at);
-                    requests.push(request);
+    fn write(&mut self, mut copies: Vec<KeyCopy<'_>>, are_new: bool) -> Result<Vec<CopyOutcome>, ImportError> {
+        // A first attempt without REPLACE cannot overwrite what another client has written a moment ago.
+        self.restore(copies.iter_mut().collect(), !are_new)?;
+        let is_replaceable = |copy: &&mut KeyCopy<'_>| {
+            copy.problem == Some(KeyProblem::Taken) && self.pair.may_overwrite(self.database, copy.key)
+        };
+        let existing = copies.iter_mut().filter(is_replaceable).collect();
+        self.restore(existing, true)?;
+        let mut converted = Vec::new();
+        for copy in copies.iter_mut().filter(|copy| matches!(copy.problem, Some(KeyProblem::Refused(_)))) {
+            match values::make_portable(copy.key, &copy.payload) {
+                Ok(portable) => {
+                    (copy.payload, copy.additions) = portable;
+                    converted.push(copy);
                 }
-                Err(problem) => problems[at] = Some(problem),
+                Err(problem) => copy.problem = Some(problem),
             }
         }
-        for (at, replies) in retried.into_iter().zip(self.pair.target.run(self.database, &requests)?) {
-            problems[at] = write_problem(&replies)?;
+        self.restore(converted, true)?;
+        let mut additions = Vec::new();
+        for copy in &mut copies {
+            let request = std::mem::replace(&mut copy.additions, Request::empty(copy.key));
+            additions.push(match copy.problem {
+                None => values::with_labels(request, copy.key, &copy.attributes),
+                Some(_) => Request::empty(copy.key),
+            });
         }
-        let failed: Vec<&[u8]> =
-            keys.iter().zip(problems).filter(|(_, problem)| problem.is_some()).map(|(key, _)| *key).collect();
-        self.delete(&failed).map(drop)
+        for (copy, replies) in copies.iter_mut().zip(self.pair.target.run(self.database, &additions)?) {
+            copy.problem = copy.problem.take().or(write_problem(&replies)?);
+        }
+        self.adopt_equal(&mut copies)?;
+        let outcome = |KeyCopy { payload, problem, .. }| match problem {
+            Some(problem) => CopyOutcome::Failed(problem),
+            None => CopyOutcome::Written { bytes: payload.len() as u64, is_stream: values::is_stream(&payload) },
+        };
+        Ok(copies.into_iter().map(outcome).collect())
     }
 
-    /// Deletes keys on the target.
+    /// Sends the payloads. With `overwrites`, they replace the keys that the import may overwrite.
+    fn restore(&mut self, copies: Vec<&mut KeyCopy<'_>>, overwrites: bool) -> Result<(), ImportError> {
+        if overwrites && !copies.is_empty() {
+            self.pair.target.check_no_writers()?;
+        }
+        let mut requests = Vec::new();
+        for KeyCopy { key, payload, attributes, .. } in &copies {
+            let replaces = overwrites && self.pair.may_overwrite(self.database, key);
+            requests.push(values::restore(key, payload, attributes, self.pair.skew_ms(key), replaces));
+        }
+        // Even if the replies are lost, later scans must look there.
+        if !requests.is_empty() {
+            self.pair.target.databases.insert(self.database);
+        }
+        for (copy, replies) in copies.into_iter().zip(self.pair.target.run(self.database, &requests)?) {
+            copy.problem = write_problem(&replies)?;
+            if copy.problem.is_none() {
+                self.pair.ownership.claim(self.database, copy.key);
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes over the keys that the target already has with the same value, as after an earlier attempt.
+    fn adopt_equal(&mut self, copies: &mut [KeyCopy<'_>]) -> Result<(), ImportError> {
+        let taken: Vec<_> = copies.iter_mut().filter(|copy| copy.problem == Some(KeyProblem::Taken)).collect();
+        let keys: Vec<&[u8]> = taken.iter().map(|copy| copy.key).collect();
+        for (copy, difference) in taken.into_iter().zip(self.compare(&keys)?) {
+            if difference.is_none() {
+                copy.problem = None;
+                self.pair.ownership.claim(self.database, copy.key);
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes keys on the target, as far as they belong to the import.
     pub fn delete(&mut self, keys: &[&[u8]]) -> Result<Vec<CopyOutcome>, ImportError> {
-        let requests: Vec<Request> = keys.iter().map(|key| Request::new(key, &[b"UNLINK", key])).collect();
-        let replies = self.pair.target.run(self.database, &requests)?;
-        replies
-            .iter()
-            .map(|replies| Ok(write_problem(replies)?.map_or(deletion(replies), CopyOutcome::Failed)))
-            .collect()
-    }
-
-    /// Copies a large value, in pieces if its type allows that. The target never has a part of it under its name.
-    pub fn copy_large(&mut self, key: &[u8]) -> Result<CopyOutcome, ImportError> {
-        let Some(kind) = ValueType::of(&mut self.pair.source, self.database, key)? else {
-            return Ok(self.copy(&[key])?.remove(0));
+        let Pair { target, ownership, .. } = &mut *self.pair;
+        let is_deletable = |key: &[u8]| target.databases.contains(&self.database) && ownership.has(self.database, key);
+        let request = |key: &&[u8]| {
+            if is_deletable(key) { Request::new(key, &[b"UNLINK", key]) } else { Request::empty(key) }
         };
-        let temporary = pieces::temporary_name(key);
-        self.delete(&[&temporary])?;
-        let outcome = match self.copy_pieces(kind, key, &temporary) {
-            Err(error @ ImportError::Refused { .. }) => CopyOutcome::Failed(KeyProblem::Refused(error.to_string())),
-            outcome => outcome?,
-        };
-        match outcome {
-            CopyOutcome::Failed(KeyProblem::Busy) => _ = self.delete(&[&temporary])?,
-            CopyOutcome::Failed(_) | CopyOutcome::Absent => _ = self.delete(&[&temporary, key])?,
-            _ => {}
+        let requests: Vec<Request> = keys.iter().map(request).collect();
+        if keys.iter().any(|key| is_deletable(key)) {
+            target.check_no_writers()?;
         }
-        Ok(outcome)
-    }
-
-    fn copy_pieces(&mut self, kind: ValueType, key: &[u8], temporary: &[u8]) -> Result<CopyOutcome, ImportError> {
-        let (mut reader, mut bytes) = (PieceReader::new(kind, self.database, key), 0);
-        let has_changed = |watch: Option<&Watch>| watch.is_some_and(|watch| watch.contains(key));
-        while let Some(piece) = reader.next(&mut self.pair.source)? {
-            if has_changed(self.watch) {
-                return Ok(CopyOutcome::Failed(KeyProblem::Busy));
+        let mut outcomes = Vec::new();
+        for (key, replies) in keys.iter().zip(target.run(self.database, &requests)?) {
+            if let Some(problem) = write_problem(&replies)? {
+                outcomes.push(CopyOutcome::Failed(problem));
+                continue;
             }
-            self.pair.pace(self.progress)?;
-            let Some(request) = piece.write_to(temporary) else { continue };
-            let request = request.and(&[b"PTTL", temporary]).and(&[b"PEXPIRE", temporary, TEMPORARY_TTL_MS]);
-            let replies = self.pair.target.run(self.database, &[request])?.remove(0);
-            // Without its TTL, the key is a new one.
-            let is_evicted = bytes > 0 && replies[replies.len() - 2] == Reply::Int(-1);
-            let evicted = is_evicted.then(|| KeyProblem::Refused("the target has evicted its first part".to_owned()));
-            if let Some(problem) = write_problem(&replies)?.or(evicted) {
-                return Ok(CopyOutcome::Failed(problem));
-            }
-            bytes += piece.bytes() as u64;
+            ownership.release(self.database, key);
+            outcomes.push(if replies == [Reply::Int(1)] { CopyOutcome::Deleted } else { CopyOutcome::Absent });
         }
-        let options = self.read_options(false);
-        let state = values::read(&mut self.pair.source, self.database, &[key], options)?.remove(0);
-        self.watch.map(Watch::catch_up).transpose()?;
-        let attributes = match state {
-            _ if has_changed(self.watch) => return Ok(CopyOutcome::Failed(KeyProblem::Busy)),
-            KeyState::Present { attributes, .. } => attributes,
-            KeyState::Absent => return Ok(CopyOutcome::Absent),
-            KeyState::Unreadable(problem) => return Ok(CopyOutcome::Failed(problem)),
-        };
-        let request = Request::new(key, &[b"RENAME", temporary, key]);
-        let request = match attributes.expiry_ms.map(|expiry| expiry.saturating_add(self.pair.skew_ms(key))) {
-            Some(expiry) => request.and(&[b"PEXPIREAT", key, expiry.to_string().as_bytes()]),
-            None => request.and(&[b"PERSIST", key]),
-        };
-        let replies = self.pair.target.run(self.database, &[values::with_labels(request, key, &attributes)])?;
-        Ok(write_problem(&replies[0])?.map_or(CopyOutcome::Written { bytes, is_stream: false }, CopyOutcome::Failed))
+        Ok(outcomes)
     }
 
     /// Compares whole values, their expiry and their labels.
@@ -206,47 +222,26 @@ impl Transfer<'_, '_> {
         self.compare_with(keys, self.read_options(true))
     }
 
-    fn compare_with(&mut self, keys: &[&[u8]], options: ReadOptions) -> Result<Vec<Option<KeyProblem>>, ImportError> {
-        let sources = values::read(&mut self.pair.source, self.database, keys, options)?;
-        let targets = values::read(&mut self.pair.target, self.database, keys, options)?;
+    pub fn compare_with(
+        &mut self,
+        keys: &[&[u8]],
+        options: ReadOptions,
+    ) -> Result<Vec<Option<KeyProblem>>, ImportError> {
+        let mut sources = values::read(&mut self.pair.source, self.database, keys, options)?;
+        let mut targets = values::read(&mut self.pair.target, self.database, keys, options)?;
+        if self.pair.source.nodes.is_larder() || self.pair.target.nodes.is_larder() {
+            for state in sources.iter_mut().chain(&mut targets) {
+                if let KeyState::Present { attributes, .. } = state {
+                    attributes.expiry_ms = attributes.expiry_ms.map(|time| time.min(LARDER_EXPIRY_MS_MAX));
+                }
+            }
+        }
         let now_ms = now_ms();
         let difference = |(key, (source, target)): (&&[u8], _)| {
             difference(source, target, now_ms + self.pair.source.clock_of(key).0, self.pair.skew_ms(key))
         };
         Ok(keys.iter().zip(sources.into_iter().zip(targets)).map(difference).collect())
     }
-
-    pub fn compare_large(&mut self, key: &[u8]) -> Result<Option<KeyProblem>, ImportError> {
-        let Some(kind) = ValueType::of(&mut self.pair.source, self.database, key)? else {
-            return Ok(self.compare(&[key])?.remove(0));
-        };
-        if let Some(problem) = self.compare_with(&[key], self.read_options(false))?.remove(0) {
-            return Ok(Some(problem));
-        }
-        // Fields that expire while they are read would differ.
-        let horizon_ms = now_ms() + 60 * EXPIRY_TOLERANCE_MS;
-        let mut digests = [Digest::default(); 2];
-        for (is_source, digest) in [true, false].into_iter().zip(&mut digests) {
-            let mut reader = PieceReader::new(kind, self.database, key);
-            loop {
-                let side: &mut Side = if is_source { &mut self.pair.source } else { &mut self.pair.target };
-                match reader.next(side) {
-                    Ok(Some(piece)) => piece.add_to(digest, horizon_ms),
-                    Ok(None) => break,
-                    Err(error @ ImportError::Refused { .. }) => {
-                        return Ok(Some(KeyProblem::Refused(error.to_string())));
-                    }
-                    Err(error) => return Err(error),
-                }
-                self.pair.pace(self.progress)?;
-            }
-        }
-        Ok((digests[0] != digests[1]).then_some(KeyProblem::Value))
-    }
-}
-
-fn deletion(replies: &[Reply]) -> CopyOutcome {
-    if replies[0] == Reply::Int(1) { CopyOutcome::Deleted } else { CopyOutcome::Absent }
 }
 
 /// How a key differs. `now_ms` is the time of the source after both reads, and `skew_ms` more that of the target.
@@ -267,7 +262,11 @@ fn difference(source: KeyState, target: KeyState, now_ms: i64, skew_ms: i64) -> 
         }
         (KeyState::Present { payload, attributes }, KeyState::Present { payload: copy, attributes: copied }) => {
             let is_expiry_equal = match (attributes.expiry_ms, copied.expiry_ms) {
-                (Some(time), Some(copy)) => time.saturating_add(skew_ms).abs_diff(copy) <= EXPIRY_TOLERANCE_MS as u64,
+                (Some(time), Some(copy)) => {
+                    let is_near = |one: i64, other: i64| one.abs_diff(other) <= EXPIRY_TOLERANCE_MS as u64;
+                    let is_reduced = is_near(time, LARDER_EXPIRY_MS_MAX) && is_near(copy, LARDER_EXPIRY_MS_MAX);
+                    is_reduced || is_near(time.saturating_add(skew_ms), copy)
+                }
                 (time, copy) => time == copy,
             };
             if without_footer(&payload) != without_footer(&copy) && digest(&payload) != digest(&copy) {

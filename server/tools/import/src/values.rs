@@ -16,6 +16,8 @@ pub struct Attributes {
     pub tags: Vec<Bytes>,
     /// Those of memcached clients, as text. Empty for 0.
     pub flags: Vec<u8>,
+    /// The seconds since its last use, by which servers choose what to evict.
+    pub idle_s: Option<i64>,
 }
 
 /// A key as it was read.
@@ -32,6 +34,7 @@ pub struct ReadOptions {
     pub value: bool,
     /// Tags and flags.
     pub labels: bool,
+    pub idle_time: bool,
 }
 
 /// Reads keys. One that changes meanwhile may get the expiry of another value; its change is then reported too.
@@ -46,7 +49,13 @@ pub fn read(
     }
     let is_absolute = side.version >= (7, 0);
     let request = |key: &&[u8]| {
-        let request = Request::new(key, &[if options.value { b"DUMP" } else { b"EXISTS" }, key]);
+        let read: [&[u8]; 2] = [if options.value { b"DUMP" } else { b"EXISTS" }, key];
+        // Before Redis 7.2, a read resets the idle time.
+        let request = if options.idle_time {
+            Request::new(key, &[b"OBJECT", b"IDLETIME", key]).and(&read)
+        } else {
+            Request::new(key, &read)
+        };
         let request = request.and(&[if is_absolute { b"PEXPIRETIME" } else { b"PTTL" }, key]);
         if options.labels {
             request.and(&[b"CACHE.TAGS", key]).and(&[b"MEMCACHED.GET", key, b"mg", b"f"])
@@ -57,7 +66,8 @@ pub fn read(
     // A TTL counts from before the read, so that a delay does not lengthen it.
     let before_ms = now_ms();
     let replies = side.run(database, &keys.iter().map(request).collect::<Vec<_>>())?;
-    let state = |(key, replies): (&&[u8], Vec<Reply>)| {
+    let state = |(key, mut replies): (&&[u8], Vec<Reply>)| {
+        let idle_s = if options.idle_time { replies.remove(0).as_int() } else { None };
         // Only strings have flags.
         if let Some(Reply::Error(error)) = replies.iter().take(3).find(|reply| reply.is_error()) {
             return KeyState::Unreadable(KeyProblem::Refused(format!("reading it fails: {}", link::text(error))));
@@ -75,20 +85,25 @@ pub fn read(
             expiry_ms: (time >= 0).then(|| start_ms.saturating_add(time)),
             tags: tags.iter().filter_map(Reply::as_bytes).map(Bytes::copy_from_slice).collect(),
             flags: flags.skip_while(|digit| *digit == b'0').collect(),
+            idle_s,
         };
         KeyState::Present { payload, attributes }
     };
     Ok(keys.iter().zip(replies).map(state).collect())
 }
 
-/// The request that replaces a key. `skew_ms` is added to its expiry.
-pub fn restore(key: &[u8], payload: &[u8], attributes: &Attributes, skew_ms: i64) -> Request {
+/// The request that writes a key. `skew_ms` is added to its expiry. Without `replaces`, an existing key gives `BUSYKEY`.
+pub fn restore(key: &[u8], payload: &[u8], attributes: &Attributes, skew_ms: i64, replaces: bool) -> Request {
     let expiry = attributes.expiry_ms.map_or(0, |expiry| expiry.saturating_add(skew_ms).max(1)).to_string();
-    with_labels(
-        Request::new(key, &[b"RESTORE", key, expiry.as_bytes(), payload, b"REPLACE", b"ABSTTL"]),
-        key,
-        attributes,
-    )
+    let idle_time = attributes.idle_s.filter(|seconds| *seconds > 0).map(|seconds| seconds.to_string());
+    let mut words: Vec<&[u8]> = vec![b"RESTORE", key, expiry.as_bytes(), payload, b"ABSTTL"];
+    if replaces {
+        words.push(b"REPLACE");
+    }
+    if let Some(seconds) = &idle_time {
+        words.extend([b"IDLETIME", seconds.as_bytes()]);
+    }
+    Request::new(key, &words)
 }
 
 /// Adds the commands for the tags and flags of a key.
@@ -100,26 +115,21 @@ pub fn with_labels(mut request: Request, key: &[u8], Attributes { tags, flags, .
     if flags.is_empty() { request } else { request.and(&[b"MEMCACHED.FLAGS", key, flags]) }
 }
 
-/// Like [`restore`], for a server that has refused the payload: in the format that all servers read, and with commands
-/// for the TTLs of fields. Fails if Larder cannot read the payload either.
-pub fn restore_portably(
-    key: &[u8],
-    payload: &[u8],
-    attributes: &Attributes,
-    skew_ms: i64,
-) -> Result<Request, KeyProblem> {
+/// For a server that has refused a payload: the value in the format that all servers read, and the commands that then set
+/// the TTLs of its fields. Fails if Larder cannot read the payload either.
+pub fn make_portable(key: &[u8], payload: &[u8]) -> Result<(Bytes, Request), KeyProblem> {
     let value = rdb::restore(payload, &RdbLimits::default()).map_err(|error| match error {
         rdb::RestoreError::Type(error) => KeyProblem::Refused(format!("it is {error}")),
         error => KeyProblem::Refused(format!("its payload is invalid: {error}")),
     })?;
-    let mut request = restore(key, &rdb::dump_for_replicas(&value), attributes, skew_ms);
+    let mut request = Request::empty(key);
     if let RdbValue::Object(Object::Hash(hash)) = &value {
         // At the time 0, no field has expired.
         for (field, expiry) in hash.iter(0).filter_map(|entry| Some((entry.field, entry.expiry?))) {
             request = with_field_expiry(request, key, field.text(&mut Digits::new()), expiry as i64);
         }
     }
-    Ok(request)
+    Ok((rdb::dump_for_replicas(&value).into(), request))
 }
 
 pub fn with_field_expiry(request: Request, key: &[u8], field: &[u8], expiry_ms: i64) -> Request {
@@ -140,6 +150,7 @@ pub fn is_stream(payload: &[u8]) -> bool {
 pub fn write_problem(replies: &[Reply]) -> Result<Option<KeyProblem>, ImportError> {
     match replies.iter().find(|reply| reply.is_error()).and_then(Reply::as_bytes).map(link::text) {
         Some(error) if error.starts_with("OOM ") => Err(ImportError::TargetFull(error)),
+        Some(error) if error.starts_with("BUSYKEY ") => Ok(Some(KeyProblem::Taken)),
         error => Ok(error.map(|error| KeyProblem::Refused(format!("the target refuses it: {error}")))),
     }
 }

@@ -38,35 +38,44 @@ struct Shared {
     has_advanced: Condvar,
 }
 
+/// What a side has reported.
+#[derive(Default)]
+pub struct Changes {
+    pub keys: HashSet<Vec<u8>>,
+    /// When the first of the keys was reported.
+    pub since: Option<Instant>,
+    /// The nodes that have invalidated all keys, and how often. That is their message for a flush of any database.
+    pub flushes: BTreeMap<String, u64>,
+}
+
 #[derive(Default)]
 struct WatchState {
-    keys: HashSet<Vec<u8>>,
+    changes: Changes,
     bytes: usize,
-    /// When the first of the keys was reported.
-    since: Option<Instant>,
     has_overflowed: bool,
-    /// The nodes that have flushed a database.
-    flushed: BTreeSet<String>,
+    /// All names in all messages.
+    reported: u64,
     /// For each running reader, its number and the time up to which it has all changes.
     readers: BTreeMap<String, (u64, Instant)>,
 }
 
 impl WatchState {
     fn add(&mut self, key: &[u8]) {
+        self.reported += 1;
         if self.bytes > KEYS_BYTES_MAX {
             self.take();
             self.has_overflowed = true;
         }
-        if !self.has_overflowed && !self.keys.contains(key) {
-            self.since.get_or_insert_with(Instant::now);
+        if !self.has_overflowed && !self.changes.keys.contains(key) {
+            self.changes.since.get_or_insert_with(Instant::now);
             self.bytes += key.len() + KEY_OVERHEAD;
-            self.keys.insert(key.to_vec());
+            self.changes.keys.insert(key.to_vec());
         }
     }
 
-    fn take(&mut self) -> (HashSet<Vec<u8>>, Option<Instant>) {
+    fn take(&mut self) -> Changes {
         self.bytes = 0;
-        (std::mem::take(&mut self.keys), self.since.take())
+        std::mem::take(&mut self.changes)
     }
 }
 
@@ -98,7 +107,6 @@ impl Watch {
             thread.spawn(move || reader.run()).map_err(ImportError::Thread)?;
         }
         let mut state = self.shared.state.lock();
-        std::mem::take(&mut state.flushed).iter().for_each(|address| side.doubt(address));
         if state.has_overflowed {
             side.doubtful = all_slots();
         }
@@ -124,25 +132,34 @@ impl Watch {
         Ok(())
     }
 
-    /// Takes the changed keys, and the time of the first change.
-    pub fn take(&self) -> (HashSet<Vec<u8>>, Option<Instant>) {
+    pub fn take(&self) -> Changes {
         self.shared.state.lock().take()
     }
 
-    /// Whether a key may have changed since the last [`Watch::take`].
+    /// Whether a key may have been written since the last [`Watch::take`].
     pub fn contains(&self, key: &[u8]) -> bool {
         let state = self.shared.state.lock();
-        state.keys.contains(key) || state.has_overflowed || !state.flushed.is_empty()
+        state.changes.keys.contains(key) || state.has_overflowed
+    }
+
+    /// Whether a database was flushed since then.
+    pub fn has_flushes(&self) -> bool {
+        !self.shared.state.lock().changes.flushes.is_empty()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.backlog().0 == 0 && !self.contains(b"")
+        self.backlog().0 == 0 && !self.contains(b"") && !self.has_flushes()
     }
 
     /// The number of changed keys, and the time of the first change.
     pub fn backlog(&self) -> (usize, Option<Instant>) {
         let state = self.shared.state.lock();
-        (state.keys.len(), state.since)
+        (state.changes.keys.len(), state.changes.since)
+    }
+
+    /// The number of changes since the start.
+    pub fn reported(&self) -> u64 {
+        self.shared.state.lock().reported
     }
 }
 
@@ -192,7 +209,7 @@ impl Reader {
             let mut state = self.shared.state.lock();
             match keys.as_slice() {
                 Some(keys) => keys.iter().filter_map(Reply::as_bytes).for_each(|key| state.add(key)),
-                None => _ = state.flushed.insert(self.link.address.clone()),
+                None => *state.changes.flushes.entry(self.link.address.clone()).or_default() += 1,
             }
         }
         Ok(())
@@ -208,8 +225,8 @@ mod tests {
         let mut state = WatchState::default();
         let key = |number: usize| format!("{number:01000}").into_bytes();
         (0..100_000).for_each(|number| state.add(&key(number % 10)));
-        assert_eq!((state.keys.len(), state.has_overflowed), (10, false));
+        assert_eq!((state.changes.keys.len(), state.has_overflowed), (10, false));
         (0..100_000).for_each(|number| state.add(&key(number)));
-        assert_eq!((state.keys.len(), state.has_overflowed), (0, true));
+        assert_eq!((state.changes.keys.len(), state.has_overflowed), (0, true));
     }
 }

@@ -1,6 +1,6 @@
 //! `--check` and `--verify`, which only read.
 
-use super::{Importer, named, run};
+use super::{Importer, eval, named, run, user_url};
 use larder_tests::digest::Digest;
 use larder_tests::{Launch, Node};
 
@@ -75,6 +75,23 @@ fn every_kind_of_difference_is_found() {
 }
 
 #[test]
+fn users_that_are_limited_to_a_pattern_can_import() {
+    let (mut source, mut target) = (Node::start(), Node::start());
+    let urls = [&mut source, &mut target].map(|node| user_url(node, "~user:*:name +@all"));
+    Importer::start(&urls[0], &urls[1], "").succeeds();
+    run(&mut source, &["SET user:1:name ann"]);
+    for flags in ["", "--replace", "--follow --verify --replace"] {
+        let mut importer = Importer::start(&urls[0], &urls[1], flags);
+        if flags.contains("--follow") {
+            importer.expect("verified");
+            importer.signal("INT");
+        }
+        importer.succeeds();
+        target.check("GET user:1:name", "ann");
+    }
+}
+
+#[test]
 fn mistakes_in_the_command_line_get_advice() {
     let node = Node::start_with(&[("--requirepass", "hush")]);
     let at = node.address();
@@ -90,4 +107,60 @@ fn mistakes_in_the_command_line_get_advice() {
         let output = Launch::new().args(&format!("import {args}")).run();
         assert!(output.status.code() == Some(1) && output.stderr.contains(advice), "{args}: {output:?}");
     }
+}
+
+#[test]
+#[cfg_attr(missing = "redis-8", ignore = "needs redis-8")]
+fn differences_in_counters_times_fields_and_libraries_are_found() {
+    let (mut source, mut target) = (Node::redis_8(&[]), Node::start());
+    for key in ["added", "read", "delivered", "large-added", "large-read", "large-delivered", "large-equal"] {
+        let entries = if key.starts_with("large") { 60 } else { 2 };
+        eval(
+            &mut source,
+            &format!("for n = 1, {entries} do redis.call('XADD', '{key}', n, 'f', ('x'):rep(90000)) end"),
+        );
+        run(
+            &mut source,
+            &[&format!("XGROUP CREATE {key} g 0"), &format!("XREADGROUP GROUP g c COUNT 1 STREAMS {key} >")],
+        );
+    }
+    eval(&mut source, "for n = 1, 6000 do redis.call('HSET', 'hash', n, ('x'):rep(800)) end");
+    run(&mut source, &["HEXPIRE hash 55 FIELDS 1 7"]);
+    Importer::between(&source, &target, "--source-load 100").succeeds();
+    for (prefix, last) in [("", 2), ("large-", 60)] {
+        run(&mut target, &[&format!("XSETID {prefix}added {last} ENTRIESADDED 99")]);
+        run(&mut target, &[&format!("XGROUP SETID {prefix}read g 1 ENTRIESREAD 2")]);
+        run(&mut target, &[&format!("XCLAIM {prefix}delivered g c 0 1 TIME 1700000000000 JUSTID")]);
+    }
+    run(&mut target, &["HDEL hash 7"]);
+    let report = Importer::between(&source, &target, "--verify --source-load 100").fails("keys that differ: 7");
+    assert!(
+        named(&report, "different_keys")
+            .iter()
+            .all(|line| line.ends_with("the values differ") && !line.contains("equal"))
+    );
+
+    let (source, mut target) = (Node::start(), Node::start());
+    let library = "#!lua name=extra\nredis.register_function('f', function() end)";
+    assert!(!target.call_words(&["FUNCTION", "LOAD", library]).is_error());
+    Importer::between(&source, &target, "--verify").fails("the functions differ");
+}
+
+#[test]
+#[cfg_attr(missing = "redis-8", ignore = "needs redis-8")]
+fn a_check_tries_both_directions_and_changes_nothing() {
+    let (mut redis, mut larder) = (Node::redis_8(&[]), Node::start());
+    run(&mut redis, &["SETRANGE large 9000000 x", "SET small 1"]);
+    let reader = user_url(&mut redis, "%R~* +@all");
+    let checked = Importer::start(&reader, larder.address(), "--check").expect("checked");
+    assert_eq!(checked["problems"], serde_json::json!([]));
+    assert!(checked["notes"].to_string().contains("an import back to the source would fail"), "{checked}");
+    Importer::start(&reader, larder.address(), "").succeeds();
+    assert!(redis.info("cmdstat_getrange").is_some(), "the large value has come in pieces");
+    let changes = redis.info_number("rdb_changes_since_last_save");
+    for _ in 0..2 {
+        let checked = Importer::between(&larder, &redis, "--check --replace").expect("checked");
+        assert_eq!(checked["problems"], serde_json::json!([]));
+    }
+    assert_eq!((redis.info_number("rdb_changes_since_last_save"), larder.int("DBSIZE")), (changes, 2));
 }

@@ -9,7 +9,7 @@ use larder_tests::cluster::{Cluster, ClusterClient};
 use larder_tests::concurrency::{TestLoad, TestPermit};
 use larder_tests::digest::Digest;
 use larder_tests::load::{SetOnDrop, cpu_time, peak_bytes};
-use larder_tests::{Node, TestClient, check_duration, free_address, wait_until};
+use larder_tests::{Launch, Node, TestClient, check_duration, free_address, wait_until};
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -87,8 +87,8 @@ fn fill(nodes: &mut [Node], keys: usize) {
     }
 }
 
-/// Runs `work` while a client writes and deletes keys, up to 5,000 a second.
-fn under_writes<T>(nodes: Vec<SocketAddr>, keys: usize, work: impl FnOnce() -> T) -> T {
+/// Runs `work` while a client writes and deletes keys, up to 5,000 a second. `work` gets a flag that stops the client.
+fn under_writes<T>(nodes: Vec<SocketAddr>, keys: usize, work: impl FnOnce(&AtomicBool) -> T) -> T {
     let is_over = AtomicBool::new(false);
     thread::scope(|scope| {
         scope.spawn(|| {
@@ -102,13 +102,14 @@ fn under_writes<T>(nodes: Vec<SocketAddr>, keys: usize, work: impl FnOnce() -> T
             }
         });
         let _end = SetOnDrop(&is_over);
-        work()
+        work(&is_over)
     })
 }
 
 /// Compares the primaries of both sides while the source is paused, and ends the cutover. Returns the number of keys.
-fn switch(mut importer: Importer, sides: [Vec<TestClient>; 2]) -> usize {
+fn switch(mut importer: Importer, sides: [Vec<TestClient>; 2], has_switched: &AtomicBool) -> usize {
     let pause_ms = importer.pause();
+    has_switched.store(true, Relaxed);
     println!("pause: {pause_ms} ms; memory: {} MiB", peak_bytes(importer.child.id()).unwrap_or(0) >> 20);
     check_duration("the pause", Duration::from_millis(pause_ms), Duration::from_secs(1));
     let [source, target] = sides.map(|mut primaries| Digest::of_shards(&mut primaries));
@@ -134,7 +135,7 @@ fn three_shards_move_to_two_and_back_through_a_failover_a_resharding_and_a_kill(
     let shards = || vec![larder.client(0), larder.client(1)];
     let copied = || shards()[0].int("DBSIZE") as usize;
 
-    let moved = under_writes(addresses.clone(), keys, || {
+    let moved = under_writes(addresses.clone(), keys, |has_switched| {
         let importer = Importer::start(addresses[0], larder.address(0), "--cutover --source-load 100%");
         wait_until("a part is copied", || copied() > keys / 20);
         drop(importer);
@@ -148,13 +149,13 @@ fn three_shards_move_to_two_and_back_through_a_failover_a_resharding_and_a_kill(
             begin_migration(&mut redis, slot, 1, 2);
             end_migration(&mut redis, slot, 1, 2);
         }
-        switch(importer, [redis.iter().map(Node::connect).collect(), shards()])
+        switch(importer, [redis.iter().map(Node::connect).collect(), shards()], has_switched)
     });
     assert!(moved > keys * 4 / 5);
 
-    let moved = under_writes(vec![larder.address(0), larder.address(1)], keys, || {
+    let moved = under_writes(vec![larder.address(0), larder.address(1)], keys, |has_switched| {
         let importer = Importer::start(larder.address(1), addresses[1], REPLACING);
-        switch(importer, [shards(), redis.iter().map(Node::connect).collect()])
+        switch(importer, [shards(), redis.iter().map(Node::connect).collect()], has_switched)
     });
     assert!(moved > keys * 4 / 5);
 }
@@ -176,7 +177,7 @@ fn measure_a_copy() {
     let watch = &mut || thread::sleep(Duration::from_secs(10));
     for load in ["25%", "100%"] {
         let larder = Cluster::start(2, &[("--cluster-replicas", "0")]);
-        under_writes(addresses.clone(), keys, || {
+        under_writes(addresses.clone(), keys, |_| {
             let (alone, _) = share(watch);
             let mut importer =
                 Importer::start(addresses[0], larder.address(0), &format!("--follow --source-load {load}"));
@@ -236,4 +237,51 @@ fn writes_that_a_failover_of_the_target_loses_are_copied_again() {
     importer.signal("INT");
     importer.succeeds();
     assert!(Digest::of(&mut source) == Digest::of_shards(&mut [larder.client(larder.primary_of("key"))]));
+}
+
+#[test]
+fn slot_moves_and_libraries_of_the_target_are_no_foreign_writes() {
+    let _permit = TestPermit::acquire(TestLoad::UnderLoad);
+    let mut source = Node::start();
+    let larder = Cluster::start(2, &[("--cluster-replicas", "0")]);
+    super::fill(&mut source, 20_000);
+    let library = "#!lua name=answers\nredis.register_function('answer', function() return 42 end)";
+    assert!(!source.call_words(&["FUNCTION", "LOAD", library]).is_error());
+    let mut importer = Importer::start(source.address(), larder.address(0), "--follow --source-load 100");
+    importer.expect("following");
+    let before = larder.client(1).int("DBSIZE");
+    larder.client(1).check("FCALL answer 0", "42");
+    let is_over = AtomicBool::new(false);
+    let mut writer = source.connect();
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            for count in (0..1_000_000).take_while(|_| !is_over.load(Relaxed)) {
+                assert!(!writer.call_words(&write(count % 5000, count)).is_error());
+                writer.int(&format!("DEL key:{}", count % 5000));
+            }
+        });
+        let _end = SetOnDrop(&is_over);
+        let command = format!("cluster drain {} --at {}", larder.address(1), larder.address(0));
+        let output = Launch::new().args(&command).run();
+        assert!(output.status.success() && before > 0, "{output:?}");
+    });
+    importer.signal("INT");
+    importer.succeeds();
+    assert!(Digest::of(&mut source) == Digest::of_shards(&mut [larder.client(0)]));
+}
+
+#[test]
+#[cfg_attr(missing = "redis-8", ignore = "needs redis-8")]
+fn nodes_are_reached_by_host_name_if_the_cluster_prefers_that() {
+    let mut redis = redis_cluster(3);
+    fill(&mut redis, 300);
+    for node in &mut redis {
+        node.check("CONFIG SET cluster-announce-hostname localhost cluster-preferred-endpoint-type hostname", "OK");
+    }
+    wait_until("all know the names", || redis[0].text("CLUSTER NODES").matches(",localhost").count() == 3);
+    // The node does not listen on this address.
+    redis[0].check("CONFIG SET cluster-announce-ip 127.0.0.2", "OK");
+    let mut target = Node::start();
+    Importer::between(&redis[0], &target, "").succeeds();
+    target.check("DBSIZE", "300");
 }

@@ -83,7 +83,7 @@ fn a_refused_payload_is_written_in_another_way() {
 
 #[test]
 #[cfg_attr(missing = "redis-8", ignore = "needs redis-8")]
-fn a_key_that_cannot_be_copied_is_named_and_has_no_old_value() {
+fn a_key_that_cannot_be_copied_is_named_and_not_deleted() {
     let (mut redis, mut larder) = (Node::redis_8(&[]), Node::start());
     run(&mut redis, &["SET plain 1", r#"ARSET "odd\x1b\xff" 5 a"#]);
     run(&mut larder, &[r#"SET "odd\x1b\xff" old"#, "JSON.SET document $ [1]"]);
@@ -92,7 +92,9 @@ fn a_key_that_cannot_be_copied_is_named_and_has_no_old_value() {
         named(&report, "not_copied_keys"),
         [r#""odd\x1b\xff" it is a value of the type array, which Larder does not have"#]
     );
-    larder.check("KEYS *", r#"["plain"]"#);
+    larder.check(r#"MGET plain "odd\x1b\xff" document"#, r#"["1", "old", nil]"#);
+    larder.check("DBSIZE", "2");
+    run(&mut larder, &[r#"DEL "odd\x1b\xff""#]);
     run(&mut larder, &["JSON.SET document $ [1]"]);
     let report = Importer::between(&larder, &redis, "--replace").fails("keys that were not copied: 1");
     assert_eq!(named(&report, "not_copied_keys"), [r#""document" the target refuses it: ERR Bad data format"#]);
@@ -137,7 +139,7 @@ fn large_values_travel_in_pieces() {
     assert!(!redis.call_words(&["EVAL", script, "0"]).is_error());
     run(&mut redis, &["PEXPIREAT list 4000000000000", "HPEXPIREAT hash 4000000000000 FIELDS 1 77", "CONFIG RESETSTAT"]);
     Importer::between(&redis, &larder, "--source-load 100").succeeds();
-    assert_eq!(redis.info("cmdstat_dump"), None);
+    assert!(redis.info("cmdstat_dump").unwrap().starts_with("calls=1,"), "only the permission was tried");
     larder.check("HPEXPIRETIME hash FIELDS 2 77 78", "[4000000000000, -1]");
     larder.check("PEXPIRETIME list", "4000000000000");
     let back = Node::redis_8(&[]);

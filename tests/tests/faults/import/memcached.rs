@@ -4,6 +4,8 @@ use super::Importer;
 use larder_tests::memcached::{MemcachedClient, MemcachedServer};
 use larder_tests::{Node, free_address};
 use std::collections::BTreeSet;
+use std::io::{Read, Write};
+use std::net::TcpStream;
 
 #[test]
 #[cfg_attr(missing = "memcached", ignore = "needs memcached")]
@@ -27,4 +29,23 @@ fn a_warm_up_keeps_flags_and_spreads_ttls() {
     assert_eq!(hours, (5..=10).collect());
     Importer::start(&source, node.address(), "").fails("not empty");
     Importer::start(&source, node.address(), "--follow").fails("memcached cannot be followed");
+}
+
+#[test]
+#[cfg_attr(missing = "memcached", ignore = "needs memcached")]
+fn a_key_that_the_text_protocol_cannot_name_is_reported_and_the_others_arrive() {
+    let server = MemcachedServer::start();
+    MemcachedClient::connect(server.address()).call(b"set plain 0 0 1\r\nv\r\n");
+    let key = format!("a {}", "k".repeat(188));
+    // A SET of the binary protocol: the header, eight bytes for flags and TTL, the key and the value.
+    let mut request = vec![0x80, 1, 0, 190, 8, 0, 0, 0, 0, 0, 0, 199];
+    request.extend([0; 20].into_iter().chain(key.bytes()).chain([b'v']));
+    let mut binary = TcpStream::connect(server.address()).unwrap();
+    binary.write_all(&request).unwrap();
+    binary.read_exact(&mut [0; 24]).unwrap();
+    let mut node = Node::start();
+    let report =
+        Importer::start(format!("memcached://{}", server.address()), node.address(), "").fails("not copied: 1");
+    assert!(super::named(&report, "not_copied_keys")[0].starts_with(&format!("\"{key}\" memcached's text")));
+    node.check("KEYS *", r#"["plain"]"#);
 }

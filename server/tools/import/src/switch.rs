@@ -1,0 +1,173 @@
+//! The end of a cutover: the source stays paused while the clients switch, and is then watched for those that have not.
+//!
+//! ```text
+//! switch --line or signal--> close the clients, resume --a second--> name who still writes or subscribes
+//!    |
+//!    +-- a hangup, closed input, the time limit, or a change of either side: resume, and fail
+//! ```
+
+use crate::mirror::Mirror;
+use crate::pause::Pause;
+use crate::side::Side;
+use crate::values::{self, KeyState, ReadOptions};
+use crate::watch::Watch;
+use crate::{Event, ImportError, KeyProblem, OperatorInput, clients, pair};
+use std::time::{Duration, Instant};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The time that clients get to connect to the source again, before they are named.
+const RECONNECT_TIME: Duration = Duration::from_secs(1);
+
+/// How long a side may be unavailable once the operator has confirmed the switch.
+const OUTAGE_MAX: Duration = Duration::from_secs(3);
+
+/// The keys of one round trip.
+const BATCH_KEYS: usize = 1000;
+
+pub fn run(mirror: &mut Mirror<'_>, mut pause: Pause) -> Result<(), ImportError> {
+    pause.hold(mirror.pair.job.switch_max);
+    // A line or a signal that came before the question is no answer.
+    let has_input = mirror.pair.operator.take_input() != OperatorInput::Closed;
+    let is_attended = if has_input { Ok(()) } else { Err(ImportError::InputClosed) };
+    pair::check_interruptions(mirror.pair.operator, 0)
+        .and(is_attended)
+        .map_err(|error| ImportError::CutoverRefused(Box::new(error)))?;
+    mirror.hand_over_target();
+    mirror.pair.operator.notify(Event::Switch(mirror.report.pause.unwrap_or_default()));
+    let switched = wait(mirror, &mut pause).and_then(|()| disconnect_clients(mirror, &mut pause));
+    if let Err(error) = pause.end().and(switched) {
+        if matches!(error, ImportError::PauseLapsed) {
+            // The error stands without the names.
+            _ = name_written_keys(mirror, &KeyProblem::WriteInPause);
+        }
+        let has_own_advice = matches!(error, ImportError::FailedOver { .. });
+        return Err(if has_own_advice { error } else { ImportError::SwitchFailed(Box::new(error)) });
+    }
+    watch_source(mirror)
+}
+
+/// Returns when the operator has confirmed the switch, and both sides are still as they were compared.
+fn wait(mirror: &mut Mirror<'_>, pause: &mut Pause) -> Result<(), ImportError> {
+    let deadline = Instant::now() + mirror.pair.job.switch_max;
+    let unaccounted = mirror.pair.source.roles.unaccounted.clone();
+    let mut confirmed = None;
+    loop {
+        std::thread::sleep(POLL_INTERVAL);
+        let operator = &mut mirror.pair.operator;
+        operator.notify(Event::Switching(deadline.saturating_duration_since(Instant::now())));
+        if confirmed.is_none() {
+            let input = operator.take_input();
+            if input == OperatorInput::Line || operator.interruptions().stops() > 0 {
+                confirmed = Some(Instant::now());
+            } else if input == OperatorInput::Closed {
+                return Err(ImportError::InputClosed);
+            }
+        }
+        let checked = check_sides(mirror);
+        let roles = &mirror.pair.source.roles;
+        if let (Some(replica), true) = (roles.unaccounted.difference(&unaccounted).next(), roles.has_sentinels) {
+            return Err(ImportError::ReplicaGone(replica.clone()));
+        }
+        pause.check(&mirror.pair.source)?;
+        match checked {
+            Ok(()) if confirmed.is_some() => return Ok(()),
+            Ok(()) => {}
+            Err(error) if error.is_temporary() && confirmed.is_none_or(|time| time.elapsed() < OUTAGE_MAX) => {
+                mirror.pair.warn(&format!("{error}; trying again"));
+            }
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+/// Fails if the source has taken a write, or if either side may have lost one.
+fn check_sides(mirror: &mut Mirror<'_>) -> Result<(), ImportError> {
+    let source = &mut mirror.pair.source;
+    source.refresh()?;
+    let is_unchanged = if source.audit.is_some() { source.foreign_writes()?.is_empty() } else { mirror.is_quiet()? };
+    if !is_unchanged || !mirror.pair.source.history.rewound.is_empty() {
+        return Err(ImportError::PauseLapsed);
+    }
+    mirror.pair.target.refresh()?;
+    if mirror.pair.target.history.rewound.is_empty() { Ok(()) } else { Err(ImportError::TargetRewound) }
+}
+
+/// Closes the connections of the source, so that the writes that wait never run, and subscribers look for the new address.
+fn disconnect_clients(mirror: &mut Mirror<'_>, pause: &mut Pause) -> Result<(), ImportError> {
+    let pair = &mut mirror.pair;
+    if let Some(subscribers) = patiently(|| clients::describe(&mut pair.source, "pubsub"))? {
+        pair.warn(&format!("subscribers of the source are disconnected: {subscribers}"));
+    }
+    match patiently(|| clients::close_all(&mut pair.source)) {
+        Err(error @ ImportError::Refused { .. }) => pair.warn(&format!("{error}. Writes that waited may run there")),
+        closed => closed?,
+    }
+    // The connections for the changes were closed too.
+    if mirror.source_watch.take().is_some() {
+        mirror.source_watch = patiently(|| Watch::start(&mut pair.source))?;
+    }
+    pause.check(&pair.source)
+}
+
+/// Watches the source for a moment after the clients should have left. Fails if any still writes there.
+pub fn watch_source(mirror: &mut Mirror<'_>) -> Result<(), ImportError> {
+    std::thread::sleep(RECONNECT_TIME);
+    let source = &mut mirror.pair.source;
+    let unwatched = |error| ImportError::Unwatched(Box::new(error));
+    let writes = patiently(|| source.refresh().and_then(|()| source.foreign_writes())).map_err(unwatched)?;
+    for (kind, warning) in [
+        ("normal", "clients are connected to the source, where their writes would stay"),
+        ("pubsub", "subscribers are connected to the source, where they miss the target's messages"),
+    ] {
+        if let Ok(Some(clients)) = clients::describe(&mut mirror.pair.source, kind) {
+            mirror.pair.warn(&format!("{warning}: {clients}"));
+        }
+    }
+    if mirror.pair.source.audit.is_none() {
+        return name_written_keys(mirror, &KeyProblem::LateWrite).map_err(unwatched);
+    }
+    if writes.is_empty() {
+        return Ok(());
+    }
+    // The error stands without the names.
+    _ = name_written_keys(mirror, &KeyProblem::LateWrite);
+    Err(ImportError::LateWrites(writes))
+}
+
+/// Records the keys that the source has reported. One that neither side has was only reported for its expiry.
+fn name_written_keys(mirror: &mut Mirror<'_>, problem: &KeyProblem) -> Result<(), ImportError> {
+    let Some(watch) = &mirror.source_watch else { return Ok(()) };
+    let caught_up = watch.catch_up();
+    let reported = watch.take().keys;
+    let keys: Vec<&[u8]> = reported.iter().map(Vec::as_slice).collect();
+    let pair = &mut mirror.pair;
+    for database in pair.source.databases.clone() {
+        for keys in keys.chunks(BATCH_KEYS) {
+            let on_source = exist(&mut pair.source, database, keys)?;
+            let on_target = exist(&mut pair.target, database, keys)?;
+            for (at, key) in keys.iter().enumerate() {
+                if on_source[at] || on_target[at] && pair.ownership.has(database, key) {
+                    mirror.report.differences.add(database, key, problem.clone());
+                }
+            }
+        }
+    }
+    caught_up
+}
+
+fn exist(side: &mut Side, database: u64, keys: &[&[u8]]) -> Result<Vec<bool>, ImportError> {
+    let states = values::read(side, database, keys, ReadOptions { value: false, labels: false, idle_time: false })?;
+    Ok(states.iter().map(|state| !matches!(state, KeyState::Absent)).collect())
+}
+
+/// Repeats work during a short outage.
+fn patiently<T>(mut work: impl FnMut() -> Result<T, ImportError>) -> Result<T, ImportError> {
+    let started = Instant::now();
+    loop {
+        match work() {
+            Err(error) if error.is_temporary() && started.elapsed() < OUTAGE_MAX => std::thread::sleep(POLL_INTERVAL),
+            result => return result,
+        }
+    }
+}

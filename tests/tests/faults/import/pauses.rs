@@ -1,0 +1,183 @@
+//! A pause needs an operator or a flag, has a limit, and causes no failover.
+
+use super::{Importer, fill, replicate, run, user_url};
+use larder_tests::digest::check_same_data;
+use larder_tests::{FaultProxy, Launch, Node, free_address, kill_with_test, program, programs, wait_until};
+use std::process::{Child, Command, Stdio};
+
+const CUTOVER: &str = "--cutover --pause-max 1m";
+
+#[test]
+fn a_terminal_that_closes_at_ready_pauses_nothing() {
+    for hangs_up in [true, false] {
+        let (mut source, target) = (Node::start(), Node::start());
+        let mut importer = Importer::between(&source, &target, CUTOVER);
+        importer.expect("ready");
+        if hangs_up {
+            importer.signal("HUP");
+        }
+        importer.close_input();
+        assert_eq!(importer.wait_for("switch"), None);
+        assert_eq!(importer.child.wait().unwrap().code(), Some(1));
+        source.check("SET served 1", "OK");
+    }
+}
+
+#[test]
+fn a_hangup_closed_input_or_the_limit_ends_the_pause_and_the_waiting_writes_run() {
+    for (event, expected) in [("hangup", "hung up"), ("close", "input is closed"), ("limit", "not confirmed within")] {
+        let (mut source, target) = (Node::start(), Node::start());
+        let limit = if event == "limit" { "1s" } else { "1h" };
+        let mut importer = Importer::between(&source, &target, &format!("{CUTOVER} --switch-max {limit}"));
+        importer.pause();
+        source.connection().send(&["SET", "waiting", "1"]).unwrap();
+        match event {
+            "hangup" => importer.signal("HUP"),
+            "close" => importer.close_input(),
+            _ => {}
+        }
+        importer.fails(expected);
+        assert!(!source.connection().receive().unwrap().is_error());
+        source.check("EXISTS waiting", "1");
+    }
+}
+
+#[test]
+fn a_script_gives_a_flag_and_confirms_with_a_signal() {
+    let (mut source, target) = (Node::start(), Node::start());
+    fill(&mut source, 10);
+    let mut importer = Importer::between(&source, &target, &format!("{CUTOVER} --yes"));
+    importer.close_input();
+    importer.expect("switch");
+    importer.signal("TERM");
+    importer.succeeds();
+    assert_eq!(check_same_data(&[&source, &target]), 10);
+}
+
+#[test]
+fn a_hangup_ends_an_import_unless_it_runs_under_nohup() {
+    let (mut source, mut target) = (Node::start(), Node::start());
+    let mut importer = Importer::between(&source, &target, "--follow");
+    importer.expect("following");
+    importer.signal("HUP");
+    importer.fails("hung up");
+    let mut nohup = Command::new("nohup");
+    nohup.arg(program());
+    let mut importer = Importer::run(nohup, source.address(), target.address(), "--follow");
+    importer.expect("following");
+    importer.signal("HUP");
+    run(&mut source, &["SET later 1"]);
+    wait_until("the target follows", || target.int("DBSIZE") == 1);
+    importer.signal("TERM");
+    importer.succeeds();
+}
+
+#[test]
+fn a_target_that_hangs_does_not_hold_the_pause() {
+    let (mut source, target) = (Node::start(), Node::start());
+    let proxy = FaultProxy::to(target.address());
+    let mut importer = Importer::start(source.address(), proxy.address(), &format!("{CUTOVER} --switch-max 1h"));
+    importer.pause();
+    proxy.stall();
+    importer.signal("HUP");
+    source.check("SET served 1", "OK");
+    proxy.heal();
+    importer.fails("hung up");
+}
+
+#[test]
+fn a_lost_link_does_not_end_the_pause_but_a_restart_of_the_target_does() {
+    for restarts in [false, true] {
+        let (mut source, target, restarted) = (Node::start(), Node::start(), Node::start());
+        fill(&mut source, 10);
+        let proxies = [&source, &target].map(|node| FaultProxy::to(node.address()));
+        let mut importer = Importer::start(proxies[0].address(), proxies[1].address(), CUTOVER);
+        importer.pause();
+        if restarts {
+            proxies[1].set_target(restarted.address());
+        }
+        proxies[usize::from(restarts)].cut();
+        importer.press_enter();
+        if restarts {
+            importer.fails("the target has restarted");
+        } else {
+            importer.succeeds();
+        }
+        source.connect().check("SET served 1", "OK");
+    }
+}
+
+/// A Sentinel that fails over alone. Dropping it kills the process.
+struct Sentinel {
+    child: Child,
+    _folder: Launch,
+}
+
+impl Sentinel {
+    fn watch(primary: &mut Node, replica: &mut Node) -> Sentinel {
+        let settings = format!(
+            "bind 127.0.0.1\nport {}\nsentinel monitor cache 127.0.0.1 {} 1\nsentinel down-after-milliseconds cache 3000\n",
+            free_address().port(),
+            primary.address().port()
+        );
+        let folder = Launch::new().file("sentinel.conf", settings);
+        let mut command = Command::new(programs::REDIS_8.path());
+        command.args(["sentinel.conf", "--sentinel"]).current_dir(folder.folder()).stdout(Stdio::null());
+        kill_with_test(&mut command);
+        let sentinel = Sentinel { child: command.spawn().unwrap(), _folder: folder };
+        for node in [primary, replica] {
+            wait_until("Sentinel watches", || node.text("CLIENT LIST TYPE pubsub").contains("name=sentinel-"));
+        }
+        sentinel
+    }
+}
+
+impl Drop for Sentinel {
+    fn drop(&mut self) {
+        // These fail only if it has ended.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+#[test]
+#[cfg_attr(missing = "redis-8", ignore = "needs redis-8")]
+fn a_pause_makes_no_sentinel_fail_over() {
+    let (mut source, mut replica, target) = (Node::redis_8(&[]), Node::redis_8(&[]), Node::start());
+    fill(&mut source, 100);
+    replicate(&mut replica, &mut source);
+    let _sentinel = Sentinel::watch(&mut source, &mut replica);
+    let mut importer = Importer::between(&source, &target, CUTOVER);
+    importer.pause();
+    // Sentinel greets the replica every two seconds. A failover would come within four greetings.
+    let mut listener = replica.connect();
+    listener.call("SUBSCRIBE __sentinel__:hello");
+    for _ in 0..6 {
+        listener.connection().receive().unwrap();
+        assert_eq!(replica.info("role").unwrap(), "slave");
+    }
+    importer.press_enter();
+    importer.succeeds();
+    importer.check_warning("Sentinels watch the source");
+    assert_eq!(check_same_data(&[&source, &target]), 100);
+}
+
+#[test]
+#[cfg_attr(missing = "redis-8", ignore = "needs redis-8")]
+fn a_cutover_that_could_not_calm_sentinel_is_refused() {
+    let (mut source, mut replica, target) = (Node::redis_8(&[]), Node::redis_8(&[]), Node::start());
+    replicate(&mut replica, &mut source);
+    let _sentinel = Sentinel::watch(&mut source, &mut replica);
+    Importer::start(user_url(&mut source, "~* +@all -client|kill"), target.address(), CUTOVER).fails("Sentinels watch");
+}
+
+#[test]
+fn a_failover_during_the_pause_fails_the_cutover() {
+    let (mut source, mut replica, target) = (Node::start(), Node::start(), Node::start());
+    replicate(&mut replica, &mut source);
+    let mut importer = Importer::between(&source, &target, CUTOVER);
+    importer.pause();
+    run(&mut replica, &["REPLICAOF NO ONE", "SET lost 1"]);
+    importer.press_enter();
+    importer.fails("the source has failed over");
+}
