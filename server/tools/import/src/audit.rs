@@ -36,15 +36,25 @@ impl fmt::Display for WriteCalls {
     }
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Effect {
+    None,
+    Write,
+    /// Like `BRPOP`, which is also counted when it times out.
+    BlockingWrite,
+}
+
 #[derive(Default)]
 pub struct WriteAudit {
     /// The state of each primary at the last update.
     nodes: BTreeMap<String, Info>,
-    is_write: BTreeMap<String, bool>,
+    effects: BTreeMap<String, Effect>,
     /// The importer's calls that no node has counted yet, by their names in capitals. Those of a lost connection may
     /// run at any later time, so none is forgotten.
     expected: BTreeMap<Vec<u8>, u64>,
     foreign: WriteCalls,
+    /// Whether any key has changed. Until then, no blocking command has written.
+    has_changes: bool,
 }
 
 impl WriteAudit {
@@ -63,26 +73,37 @@ impl WriteAudit {
 
     /// The commands that need [`WriteAudit::classify`] before the next update.
     pub fn unclassified(&self, primaries: &BTreeMap<String, Info>) -> Vec<String> {
-        self.new_calls(primaries).into_keys().filter(|name| !self.is_write.contains_key(name)).collect()
+        self.new_calls(primaries).into_keys().filter(|name| !self.effects.contains_key(name)).collect()
     }
 
     /// `flags` are those of `COMMAND INFO`. If the node no longer tells them, the command counts as a write.
     pub fn classify(&mut self, name: String, flags: Option<&[Reply]>) {
-        let is_write = flags.is_none_or(|flags| flags.iter().any(|flag| flag.as_bytes() == Some(b"write")));
-        let is_harmless = HARMLESS_WRITES.contains(&name.split('|').next().unwrap_or_default());
-        self.is_write.insert(name, is_write && !is_harmless);
+        let has = |flags: &[Reply], wanted: &[u8]| flags.iter().any(|flag| flag.as_bytes() == Some(wanted));
+        let effect = match flags {
+            _ if HARMLESS_WRITES.contains(&name.split('|').next().unwrap_or_default()) => Effect::None,
+            Some(flags) if !has(flags, b"write") => Effect::None,
+            Some(flags) if has(flags, b"blocking") => Effect::BlockingWrite,
+            _ => Effect::Write,
+        };
+        self.effects.insert(name, effect);
     }
 
     /// Returns all writes of other clients so far.
     pub fn update(&mut self, primaries: &BTreeMap<String, Info>) -> WriteCalls {
         let new_calls = self.new_calls(primaries);
+        let changes = |info: &Info| info.number("rdb_changes_since_last_save");
+        for (address, info) in primaries {
+            // A snapshot lowers the count to that of the changes since its start.
+            let before = self.nodes.get(address).map_or(0, changes);
+            self.has_changes |= changes(info) != before && changes(info) > 0;
+        }
         self.nodes.clone_from(primaries);
         let dry_runs = new_calls.get(DRY_RUN_COUNTER).copied().unwrap_or(0);
         for name in ["RESTORE", "UNLINK"] {
             *self.expected.entry(name.into()).or_default() += dry_runs;
         }
         for (name, calls) in new_calls {
-            if self.is_write.get(&name) == Some(&true) {
+            if self.effects.get(&name).is_some_and(|effect| *effect != Effect::None) {
                 let expected = self.expected.entry(name.to_uppercase().into_bytes()).or_default();
                 if calls > *expected {
                     *self.foreign.0.entry(name).or_default() += calls - *expected;
@@ -90,7 +111,9 @@ impl WriteAudit {
                 *expected = expected.saturating_sub(calls);
             }
         }
-        self.foreign.clone()
+        let mut foreign = self.foreign.clone();
+        foreign.0.retain(|name, _| self.has_changes || self.effects.get(name) != Some(&Effect::BlockingWrite));
+        foreign
     }
 
     /// The calls on all primaries since the last update.

@@ -16,7 +16,7 @@ pub struct BacklogSample {
     pub lag: Duration,
     /// Changed keys that are not copied yet.
     pub waiting: u64,
-    /// The changes that the source has reported, and the changed keys that were copied, since the start.
+    /// The changes that the source has reported, and the keys that were copied, since the start.
     pub reported: u64,
     pub copied: u64,
 }

@@ -197,6 +197,9 @@ impl CheckReport {
         ] {
             self.notes.extend((count > 0).then(|| format!("{things} are not copied: {count}. {advice}")));
         }
+        if pair.source.sum("number_of_libraries") > 0 && pair.source.ask(&["FUNCTION", "DUMP"])?.is_none() {
+            self.problems.push("the source has functions, and refuses FUNCTION DUMP".to_owned());
+        }
         self.problems.extend((indexes > 0).then(|| format!("search indexes are not copied: {indexes}")));
         let skew_ms = pair.skew_ms(b"");
         if skew_ms.saturating_abs() > 1000 {

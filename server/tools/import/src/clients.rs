@@ -1,10 +1,15 @@
 //! The other clients of a server: applications, subscribers and Sentinels.
 
-use crate::ImportError;
 use crate::link::{CLIENT_NAME, optional};
 use crate::side::Side;
+use crate::{ImportError, roles};
 use larder_remote::NodeConnection;
 use larder_wire::resp::Reply;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+/// Sentinel replaces a lost connection at once only if that was older than a second.
+const SENTINEL_LINK_AGE_MIN: Duration = Duration::from_millis(1050);
 
 /// A line of `CLIENT LIST`.
 pub struct Client(String);
@@ -28,15 +33,28 @@ fn list(link: &mut NodeConnection, kind: &str) -> Result<Option<Vec<Client>>, Im
 
 /// The number of the applications' clients of a kind on all primaries, and the address of one. `None` if there are none.
 pub fn describe(side: &mut Side, kind: &str) -> Result<Option<String>, ImportError> {
-    let mut others = Vec::new();
+    let mut clients = Vec::new();
     for address in side.primaries.keys().cloned().collect::<Vec<_>>() {
-        for client in side.with_link(&address, |link| list(link, kind))?.unwrap_or_default() {
-            if client.field("name") != CLIENT_NAME && !client.is_sentinel() {
-                others.push(client);
-            }
+        clients.extend(side.with_link(&address, |link| list(link, kind))?.unwrap_or_default());
+    }
+    Ok(summary(clients))
+}
+
+/// Likewise for the subscribers of the replicas that can be asked.
+pub fn describe_replica_subscribers(side: &Side) -> Option<String> {
+    let mut clients = Vec::new();
+    let replicas = side.map.nodes().filter(|address| !side.primaries.contains_key(*address));
+    for address in replicas.chain(side.roles.replicas()) {
+        if let Some(mut link) = roles::connect_briefly(&side.nodes.endpoint, address) {
+            clients.extend(list(&mut link, "pubsub").ok().flatten().unwrap_or_default());
         }
     }
-    Ok(others.first().map(|first| format!("{}, such as {}", others.len(), first.field("addr").escape_default())))
+    summary(clients)
+}
+
+fn summary(mut clients: Vec<Client>) -> Option<String> {
+    clients.retain(|client| client.field("name") != CLIENT_NAME && !client.is_sentinel());
+    Some(format!("{}, such as {}", clients.len(), clients.first()?.field("addr").escape_default()))
 }
 
 /// Closes the connections of all clients and subscribers, except the side's own. Writes that wait for a pause never run.
@@ -61,22 +79,36 @@ pub fn has_sentinels(side: &mut Side) -> Result<bool, ImportError> {
     Ok(subscribers.unwrap_or_default().iter().any(Client::is_sentinel))
 }
 
-/// Whether [`release_sentinels`] is permitted. No client has the ID that it tries.
+/// Whether [`SentinelLinks::release`] is permitted. No client has the ID that it tries.
 pub fn can_release_sentinels(side: &mut Side) -> Result<bool, ImportError> {
     let unused = i64::MAX.to_string();
     Ok(side.ask(&["CLIENT", "LIST", "TYPE", "pubsub"])?.is_some()
         && side.ask(&["CLIENT", "KILL", "ID", &unused])?.is_some())
 }
 
-/// Closes the connections of Sentinels that wait for a pause.
+/// The connections of Sentinels to a paused server, by their IDs, with the time at which each was first seen.
 ///
 /// A pause holds back Sentinel's `PUBLISH`, and with it all later pings, so the server seems to be down. On a new
-/// connection, Sentinel begins with a ping.
-pub fn release_sentinels(link: &mut NodeConnection) -> Result<(), ImportError> {
-    for client in list(link, "normal")?.unwrap_or_default() {
-        if client.is_sentinel() && client.field("flags").contains('b') {
-            optional(link.call(&["CLIENT", "KILL", "ID", client.field("id")]))?;
+/// connection, Sentinel begins with a ping, and sends the next a second later.
+#[derive(Default)]
+pub struct SentinelLinks(BTreeMap<String, Instant>);
+
+impl SentinelLinks {
+    /// Closes those that wait for the pause, and that Sentinel would replace at once.
+    pub fn release(&mut self, link: &mut NodeConnection) -> Result<(), ImportError> {
+        let mut seen = BTreeMap::new();
+        for client in list(link, "normal")?.unwrap_or_default().into_iter().filter(Client::is_sentinel) {
+            let id = client.field("id");
+            let since = self.0.get(id).copied().unwrap_or_else(Instant::now);
+            // The server tells the age in whole seconds.
+            let is_old =
+                since.elapsed() >= SENTINEL_LINK_AGE_MIN || client.field("age").parse::<u64>().is_ok_and(|age| age > 2);
+            if is_old && client.field("flags").contains('b') {
+                optional(link.call(&["CLIENT", "KILL", "ID", id]))?;
+            }
+            seen.insert(id.to_owned(), since);
         }
+        self.0 = seen;
+        Ok(())
     }
-    Ok(())
 }

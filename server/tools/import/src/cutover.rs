@@ -35,7 +35,10 @@ pub fn run(mirror: &mut Mirror<'_>) -> Result<(), ImportError> {
     let mut pause = begin_pause(mirror).map_err(refused)?;
     if let Err(error) = finish(mirror, Some(&mut pause)) {
         // If the pause has ended by itself, its reason comes first.
-        return Err(refused(pause.end().err().unwrap_or(error)));
+        return Err(match (pause.end(), error) {
+            (_, lost @ ImportError::SourceLost) => lost,
+            (Err(error), _) | (Ok(()), error) => refused(error),
+        });
     }
     switch::run(mirror, pause)
 }

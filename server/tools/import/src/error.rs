@@ -66,13 +66,17 @@ pub enum ImportError {
     )]
     SourceLost,
     #[error(
+        "the target has restarted or reset its statistics, and has keys or values that the source lacks. They may be old, \
+         or the writes of other clients. If they can go, run the import again with --replace"
+    )]
+    TargetDiverged,
+    #[error(
         "the source has lost {0} keys by eviction, so the import stops. Raise its maxmemory. To continue with the keys \
          that are left, run the import again with --replace"
     )]
     SourceEvicted(u64),
     #[error(
-        "the {side} has failed over: {old} no longer takes its writes, but {new} does. Run the import again with that \
-         address and --replace"
+        "the {side} has failed over: {old} no longer takes its writes, but {new} does. An import needs that address"
     )]
     FailedOver { side: &'static str, old: String, new: String },
     #[error("{0}")]
@@ -120,10 +124,16 @@ pub enum ImportError {
     #[error("the replica {0} has left the source, and Sentinel may have promoted it")]
     ReplicaGone(String),
     #[error(
-        "the cutover is not complete, and the source takes writes again: {0}. Point all clients at the source, and run the \
-         import again with --replace. That discards what clients have written to the target"
+        "the cutover is not complete, and the source takes writes again: {0}. If all clients have switched, stay on the \
+         target. Otherwise point them at the source, and run the import again with --replace, which discards their writes \
+         to the target"
     )]
     SwitchFailed(Box<ImportError>),
+    #[error(
+        "the source has restarted, failed over or become unreachable during the switch. The target was equal to it, and \
+         may have the only copy now. If the source has lost data, point all clients at the target, and do not use --replace"
+    )]
+    SourceGone,
     #[error("clients still write to the source ({0}), and the target lacks those writes. Point them at the target")]
     LateWrites(WriteCalls),
     #[error("the switch is made, but it is unknown whether clients still write to the source: {0}")]

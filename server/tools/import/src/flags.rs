@@ -47,7 +47,7 @@ pub fn command() -> Command {
         let parse = |text: &str| duration::parse(text).ok().filter(|time| (1..=100_000_000).contains(&time.as_secs()));
         option(name, help)
             .value_name("TIME")
-            .value_parser(move |text: &str| parse(text).ok_or("write it like 30s or 1h"))
+            .value_parser(move |text: &str| parse(text).ok_or("write it like 30s or 1h, from 1s on"))
     };
     let percent =
         |text: &str| text.trim_end_matches('%').parse().ok().filter(|percent: &u8| (1..=100).contains(percent));

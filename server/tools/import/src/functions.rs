@@ -26,7 +26,7 @@ impl Functions {
     /// Makes the target's libraries equal to the source's, as far as they belong to the import. Returns whether that has
     /// succeeded.
     pub fn copy(&mut self, pair: &mut Pair<'_>) -> Result<bool, ImportError> {
-        let Some(wanted) = self.read_source(pair)? else { return Ok(true) };
+        let Some(wanted) = self.read_source(pair)? else { return Ok(self.count == 0) };
         self.owned.extend(wanted.values().cloned());
         let mut is_equal = true;
         for address in pair.target.map.primaries.clone() {
@@ -72,7 +72,7 @@ impl Functions {
 
     /// Whether all shards of the target have the source's libraries, and without `--merge` no others.
     pub fn are_equal(&mut self, pair: &mut Pair<'_>) -> Result<bool, ImportError> {
-        let Some(wanted) = self.read_source(pair)? else { return Ok(true) };
+        let Some(wanted) = self.read_source(pair)? else { return Ok(self.count == 0) };
         let mut is_equal = true;
         for address in pair.target.map.primaries.clone() {
             let found = read(&mut pair.target, &address)?.unwrap_or_default();
@@ -97,6 +97,7 @@ impl Functions {
         let mut all = Libraries::new();
         for address in pair.source.map.primaries.clone() {
             let Some(libraries) = read(&mut pair.source, &address)? else {
+                self.count = pair.source.sum("number_of_libraries") as usize;
                 if pair.source.version >= (7, 0) {
                     pair.warn("the source refuses FUNCTION DUMP, so functions are left out");
                 }

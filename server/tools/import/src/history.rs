@@ -16,6 +16,8 @@ pub struct History {
     moved: BTreeMap<u16, String>,
     /// The rewound slots, until the importer takes them.
     pub rewound: Slots,
+    /// The slots of the nodes that have restarted or reset their counters, until the importer takes them.
+    pub uncounted: Slots,
     /// All evicted keys.
     pub evicted: u64,
     /// By how many keys the side has shrunk since it last began to evict. A full cache that replaces keys does not shrink.
@@ -38,6 +40,9 @@ impl History {
             if before.get("run_id") == info.get("run_id") {
                 evicted += info.number("evicted_keys").saturating_sub(before.number("evicted_keys"));
                 self.flushes += flush_calls(info).saturating_sub(flush_calls(before));
+            }
+            if has_new_counters(before, info) {
+                self.uncounted.append(&mut slots_of(map, address));
             }
             if !continues(before, info) {
                 self.rewound.append(&mut slots_of(map, address));
@@ -64,6 +69,12 @@ impl History {
 
 pub fn key_count(primaries: &BTreeMap<String, Info>) -> u64 {
     primaries.values().flat_map(Info::databases).map(|(_, keys)| keys).sum()
+}
+
+/// Whether a node has restarted or run `CONFIG RESETSTAT`. Its last commands before that are counted nowhere.
+pub fn has_new_counters(before: &Info, now: &Info) -> bool {
+    before.get("run_id") != now.get("run_id")
+        || now.number("total_commands_processed") < before.number("total_commands_processed")
 }
 
 fn flush_calls(info: &Info) -> u64 {

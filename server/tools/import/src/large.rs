@@ -70,14 +70,16 @@ impl Transfer<'_, '_> {
             if self.compare_large(key, bytes)?.is_some() {
                 return Ok(CopyOutcome::Failed(KeyProblem::Taken));
             }
-            self.pair.ownership.claim(self.database, key);
+            self.pair.ownership.share(self.database, key);
+            return Ok(CopyOutcome::Shared);
         }
         let temporary = temporary_name(key);
+        let size = self.piece_size(bytes);
         let copied = match self.route(key, bytes)? {
             Route::Whole => return Ok(self.copy(&[key], false)?.remove(0)),
             Route::Impossible(problem) => return Ok(CopyOutcome::Failed(problem)),
-            Route::Pieces(kind) => self.copy_pieces(kind, key, &temporary),
-            Route::Stream(info) => self.copy_stream(info, key, &temporary),
+            Route::Pieces(kind) => self.copy_pieces(PieceReader::new(kind, self.database, key, size), key, &temporary),
+            Route::Stream(info) => self.copy_stream(StreamReader::new(self.database, key, info, size), key, &temporary),
         };
         if !matches!(copied, Ok(CopyOutcome::Written { .. })) {
             // If this fails, the part expires.
@@ -95,9 +97,13 @@ impl Transfer<'_, '_> {
         }
     }
 
-    fn copy_pieces(&mut self, kind: ValueType, key: &[u8], temporary: &[u8]) -> Result<CopyOutcome, Obstacle> {
+    fn copy_pieces(
+        &mut self,
+        mut reader: PieceReader<'_>,
+        key: &[u8],
+        temporary: &[u8],
+    ) -> Result<CopyOutcome, Obstacle> {
         self.discard(temporary)?;
-        let mut reader = PieceReader::new(kind, self.database, key, self.piece_size());
         let mut bytes = 0;
         while let Some(piece) = reader.next(&mut self.pair.source)? {
             if self.has_changed(key) {
@@ -116,8 +122,12 @@ impl Transfer<'_, '_> {
         self.publish(key, temporary, state, CopyOutcome::Written { bytes, is_stream: false })
     }
 
-    fn copy_stream(&mut self, info: StreamInfo, key: &[u8], temporary: &[u8]) -> Result<CopyOutcome, Obstacle> {
-        let mut reader = StreamReader::new(self.database, key, info, self.piece_size());
+    fn copy_stream(
+        &mut self,
+        mut reader: StreamReader<'_>,
+        key: &[u8],
+        temporary: &[u8],
+    ) -> Result<CopyOutcome, Obstacle> {
         let [exact, portable] = streams::state_payloads(reader.read_state(&mut self.pair.source)?);
         let restore =
             |payload: &[u8]| Request::new(temporary, &[b"RESTORE", temporary, TEMPORARY_TTL_MS, payload, b"REPLACE"]);
@@ -135,8 +145,8 @@ impl Transfer<'_, '_> {
         self.publish(key, temporary, state, CopyOutcome::Written { bytes, is_stream: true })
     }
 
-    fn piece_size(&self) -> PieceSize {
-        PieceSize::within(self.pair.read_bytes_max())
+    fn piece_size(&self, value_bytes: u64) -> PieceSize {
+        PieceSize::new(self.pair.read_bytes_max(), self.pair.source.room(), value_bytes)
     }
 
     fn has_changed(&self, key: &[u8]) -> bool {
@@ -182,8 +192,9 @@ impl Transfer<'_, '_> {
             KeyState::Unreadable(problem) => return Err(Obstacle::Key(problem)),
         };
         self.pair.target.check_no_writers()?;
+        let absent = self.unowned_absent(&[key])?;
         let rename: &[u8] = if self.pair.may_overwrite(self.database, key) { b"RENAME" } else { b"RENAMENX" };
-        let replies = self.pair.target.run(self.database, &[Request::new(key, &[rename, temporary, key])])?.remove(0);
+        let replies = self.run_writes(&[Request::new(key, &[rename, temporary, key])], &absent)?.remove(0);
         if let Some(problem) = write_problem(&replies)?.or((replies == [Reply::Int(0)]).then_some(KeyProblem::Taken)) {
             return Err(Obstacle::Key(problem));
         }
@@ -202,7 +213,7 @@ impl Transfer<'_, '_> {
             Route::Impossible(problem) => return Ok(Some(problem)),
             route => match self.compare_with(&[key], self.read_options(false))?.remove(0) {
                 Some(problem) => return Ok(Some(problem)),
-                None => self.are_contents_equal(&route, key),
+                None => self.are_contents_equal(&route, key, self.piece_size(bytes)),
             },
         };
         match is_equal {
@@ -212,13 +223,13 @@ impl Transfer<'_, '_> {
         }
     }
 
-    fn are_contents_equal(&mut self, route: &Route, key: &[u8]) -> Result<bool, ImportError> {
+    fn are_contents_equal(&mut self, route: &Route, key: &[u8], size: PieceSize) -> Result<bool, ImportError> {
         let Route::Pieces(kind) = route else {
-            return Ok(self.stream_digest(true, key)? == self.stream_digest(false, key)?);
+            return Ok(self.stream_digest(true, key, size)? == self.stream_digest(false, key, size)?);
         };
         let mut digests = [now_ms(); 2].map(LargeDigest::new);
         for (is_source, digest) in [true, false].into_iter().zip(&mut digests) {
-            let mut reader = PieceReader::new(*kind, self.database, key, self.piece_size());
+            let mut reader = PieceReader::new(*kind, self.database, key, size);
             while let Some(piece) = reader.next(self.side(is_source))? {
                 piece.add_to(digest);
                 self.pair.pace(self.progress)?;
@@ -229,10 +240,10 @@ impl Transfer<'_, '_> {
         Ok(source == target)
     }
 
-    fn stream_digest(&mut self, is_source: bool, key: &[u8]) -> Result<Digest, ImportError> {
+    fn stream_digest(&mut self, is_source: bool, key: &[u8], size: PieceSize) -> Result<Digest, ImportError> {
         let database = self.database;
         let info = StreamInfo::read(self.side(is_source), database, key)?;
-        let mut reader = StreamReader::new(database, key, info, self.piece_size());
+        let mut reader = StreamReader::new(database, key, info, size);
         let mut digest = Digest::default();
         digest.add_stream_state(&reader.read_state(self.side(is_source))?);
         while let Some(entries) = reader.next(self.side(is_source))? {

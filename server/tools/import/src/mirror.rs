@@ -87,8 +87,8 @@ pub struct Mirror<'a> {
     /// The time of the last step without its rests, which is about that of a pause; and how long that may be.
     work: Duration,
     work_max: Duration,
-    /// The changed keys that were copied.
-    changes_copied: u64,
+    /// Whether the source evicts keys without the import.
+    is_source_full: bool,
     trend: BacklogTrend,
     /// The latest verdict of `trend`.
     shortfall: Option<Shortfall>,
@@ -101,6 +101,7 @@ pub struct Mirror<'a> {
 impl<'a> Mirror<'a> {
     pub fn new(pair: Pair<'a>, report: &'a mut Report) -> Mirror<'a> {
         Mirror {
+            is_source_full: pair.source.sum("evicted_keys") > 0,
             trend: BacklogTrend::new(pair.job.source_load_percent),
             pair,
             report,
@@ -123,7 +124,6 @@ impl<'a> Mirror<'a> {
             lag: Duration::ZERO,
             work: Duration::ZERO,
             work_max: SHORT_WORK,
-            changes_copied: 0,
             shortfall: None,
             overflows: 0,
             is_patient: false,
@@ -249,7 +249,7 @@ impl<'a> Mirror<'a> {
             self.step_until(|mirror| !mirror.is_scanning())?;
         }
         // The last writes may have met those of another client, or a failover.
-        self.retry(|mirror| mirror.refresh_sides().and_then(|()| mirror.audit_rewound_slots()))?;
+        self.retry(|mirror| mirror.refresh_sides().and_then(|()| mirror.audit_restarts()))?;
         if self.is_scanning() { self.step_until(|mirror| !mirror.is_scanning()) } else { Ok(()) }
     }
 
@@ -354,7 +354,7 @@ impl<'a> Mirror<'a> {
         self.to_copy.add(std::mem::take(&mut self.postponed), None);
         // It follows the changes, so that it finds their databases.
         self.refresh_sides()?;
-        self.audit_rewound_slots()?;
+        self.audit_restarts()?;
         self.follow_flushes()?;
         if Instant::now() >= self.untracked_due {
             self.find_untracked_changes()?;
@@ -394,13 +394,14 @@ impl<'a> Mirror<'a> {
         self.run_keys(Task::Compare)
     }
 
-    /// Like [`Mirror::refresh_sides`], in the middle of a step. That cannot go on if the source may have lost data.
+    /// Like [`Mirror::refresh_sides`], in the middle of a step. That cannot go on if a side needs an audit.
     fn refresh(&mut self) -> Result<(), ImportError> {
         self.refresh_sides()?;
-        if self.pair.source.history.rewound.is_empty() {
+        if !self.needs_audit() {
             return Ok(());
         }
-        let address = self.pair.source.nodes.endpoint.address.clone();
+        let side = if self.pair.source.history.rewound.is_empty() { &self.pair.target } else { &self.pair.source };
+        let address = side.nodes.endpoint.address.clone();
         Err(ImportError::Unavailable { address, reason: "it has restarted or failed over".to_owned() })
     }
 
@@ -417,6 +418,10 @@ impl<'a> Mirror<'a> {
         self.overflows += u32::from(has_overflowed && !self.to_copy.has_planned_all());
         let mut doubtful = std::mem::take(&mut source.doubtful);
         doubtful.append(&mut target.doubtful);
+        // Where other clients may write, their flush also removes the copies.
+        if std::mem::take(&mut target.history.flushes) > 0 {
+            doubtful = all_slots();
+        }
         if self.report.has_written {
             self.to_copy.rescan(&doubtful);
             self.report.evicted = target.history.evicted;
@@ -486,9 +491,6 @@ impl<'a> Mirror<'a> {
                 self.run_batch(Batch { task, database, origin: KeyOrigin::Change }, &keys)?;
             }
             self.feed(task).0.keys.truncate(start);
-            if task == Task::Copy {
-                self.changes_copied += keys.len() as u64;
-            }
         }
         self.feed(task).0.since = None;
         Ok(())
@@ -546,7 +548,7 @@ impl<'a> Mirror<'a> {
             lag: progress.lag.max(self.lag),
             waiting: progress.waiting,
             reported: self.source_watch.as_ref().map_or(0, Watch::reported),
-            copied: self.changes_copied,
+            copied: self.report.copied + self.report.deleted,
         };
         if let Some(shortfall) = self.trend.observe(sample)
             && self.shortfall.replace(shortfall).is_none()

@@ -3,6 +3,7 @@
 //! The pause is short and renewed by a thread, so the source serves again soon after the importer has died. That thread
 //! also enforces the time limit and obeys signals, since the main thread may be waiting for a node.
 
+use crate::clients::SentinelLinks;
 use crate::side::Side;
 use crate::{ImportError, clients};
 use larder_process::interruptions::Interruptions;
@@ -13,11 +14,12 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 const PAUSE: Duration = Duration::from_secs(10);
-const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
+const RENEWAL_INTERVAL: Duration = Duration::from_millis(200);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Sentinel reconnects at once only if its connection is over a second old.
-const SENTINEL_INTERVAL: Duration = Duration::from_millis(1100);
+/// What is left of the pause after the importer has died must not make Sentinels fail over. If a late renewal lets a write
+/// through, the source's counters show that.
+const PAUSE_WITH_SENTINELS: Duration = Duration::from_secs(2);
 
 /// A node that does not answer must not keep the others from being renewed or resumed.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -51,7 +53,8 @@ pub fn check_sentinels(source: &mut Side) -> Result<(), ImportError> {
 impl Pause {
     /// Returns when all primaries have paused. The pause ends after `limit` or at any signal, until [`Pause::hold`].
     pub fn begin(source: &Side, limit: Duration, interruptions: &Interruptions) -> Result<Pause, ImportError> {
-        let mut nodes = PausedNodes { endpoint: source.nodes.endpoint.clone(), links: BTreeMap::new() };
+        let time = if source.roles.has_sentinels { PAUSE_WITH_SENTINELS } else { PAUSE };
+        let mut nodes = PausedNodes { endpoint: source.nodes.endpoint.clone(), links: BTreeMap::new(), time };
         nodes.endpoint.timeouts.connect_timeout = Some(NODE_TIMEOUT);
         nodes.endpoint.timeouts.read_timeout = Some(NODE_TIMEOUT);
         for address in source.primaries.keys() {
@@ -64,7 +67,7 @@ impl Pause {
             nodes,
             orders,
             interruptions: interruptions.clone(),
-            has_sentinels: source.roles.has_sentinels,
+            sentinels: source.roles.has_sentinels.then(SentinelLinks::default),
         };
         let thread = std::thread::Builder::new().name("larder-pause".into());
         let thread = thread.spawn(move || keeper.run(started, limit)).map_err(ImportError::Thread)?;
@@ -106,7 +109,7 @@ struct PauseKeeper {
     nodes: PausedNodes,
     orders: mpsc::Receiver<Duration>,
     interruptions: Interruptions,
-    has_sentinels: bool,
+    sentinels: Option<SentinelLinks>,
 }
 
 impl PauseKeeper {
@@ -115,7 +118,6 @@ impl PauseKeeper {
         let mut deadline = started + pause_max;
         let mut switch_max = None;
         let mut renewed = started;
-        let mut release_due = started + RENEWAL_INTERVAL;
         loop {
             let order = self.orders.recv_timeout(POLL_INTERVAL);
             let now = Instant::now();
@@ -146,11 +148,10 @@ impl PauseKeeper {
                     Err(error) if error.is_temporary() => {}
                     Err(error) => return Err(error),
                 }
-            }
-            if self.has_sentinels && now >= release_due {
-                release_due = now + SENTINEL_INTERVAL;
-                // If this fails and Sentinel promotes a replica, the check of the roles notices that.
-                _ = self.nodes.on_each(clients::release_sentinels);
+                if let Some(sentinels) = &mut self.sentinels {
+                    // If this fails and Sentinel promotes a replica, the check of the roles notices that.
+                    _ = self.nodes.on_each(|link| sentinels.release(link));
+                }
             }
         }
     }
@@ -160,16 +161,21 @@ impl PauseKeeper {
 struct PausedNodes {
     endpoint: Endpoint,
     links: BTreeMap<String, NodeConnection>,
+    /// How long each renewal lasts.
+    time: Duration,
 }
 
 impl PausedNodes {
     fn pause(&mut self) -> Result<(), ImportError> {
-        let time = PAUSE.as_millis().to_string();
+        let time = self.time.as_millis().to_string();
         self.on_each(|link| Ok(link.call(&["CLIENT", "PAUSE", &time, "WRITE"]).map(drop)?))
     }
 
     /// Works on all nodes, even if one fails. A pause outlives its connection, so a lost one is replaced.
-    fn on_each(&mut self, work: impl Fn(&mut NodeConnection) -> Result<(), ImportError>) -> Result<(), ImportError> {
+    fn on_each(
+        &mut self,
+        mut work: impl FnMut(&mut NodeConnection) -> Result<(), ImportError>,
+    ) -> Result<(), ImportError> {
         let mut result = Ok(());
         for (address, link) in &mut self.links {
             let mut outcome = work(link);

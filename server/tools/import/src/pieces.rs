@@ -11,22 +11,52 @@ use larder_wire::resp::{Bytes, Reply};
 const PIECE_BYTES_MAX: u64 = 256 << 10;
 const ELEMENTS_MAX: usize = 1000;
 
-/// How much to ask for in one request.
+/// The elements of a piece while longer ones may lie ahead.
+const CAUTIOUS_ELEMENTS: usize = 8;
+
+/// The memory of an element beside its bytes, at most.
+const ELEMENT_OVERHEAD: u64 = 16;
+
+/// How many elements to ask for in one request. No command limits its reply in bytes, so the earlier pieces decide.
+///
+/// In a list or stream, long elements may all follow short ones. The value's memory gives that away: the rest takes more
+/// than elements like the last ones would.
 #[derive(Clone, Copy)]
 pub struct PieceSize {
-    bytes: usize,
-    /// The number of elements, which follows from the size of the earlier ones.
     pub count: usize,
+    /// The bytes that a piece aims at, and those that it must not exceed.
+    bytes: usize,
+    room: u64,
+    /// The memory of the elements that are not read yet, and their number if they are read in order.
+    bytes_left: u64,
+    elements_left: Option<u64>,
 }
 
 impl PieceSize {
-    pub fn within(bytes_max: u64) -> PieceSize {
-        PieceSize { bytes: bytes_max.min(PIECE_BYTES_MAX) as usize, count: 1 }
+    /// For a value of `value_bytes` on a server with this much `room`.
+    pub fn new(bytes_max: u64, room: u64, value_bytes: u64) -> PieceSize {
+        let bytes = bytes_max.min(PIECE_BYTES_MAX) as usize;
+        PieceSize { count: 1, bytes, room, bytes_left: value_bytes, elements_left: None }
+    }
+
+    /// For a value whose elements are read in order.
+    pub fn in_order(self, elements: u64) -> PieceSize {
+        PieceSize { elements_left: Some(elements), ..self }
     }
 
     /// Adapts to the bytes that the last request has brought.
     pub fn adapt(&mut self, bytes: usize) {
-        self.count = (self.count * self.bytes / bytes.max(1)).clamp(1, ELEMENTS_MAX.min(4 * self.count));
+        let mut count_max = ELEMENTS_MAX.min(4 * self.count);
+        if let Some(elements_left) = &mut self.elements_left {
+            *elements_left = elements_left.saturating_sub(self.count as u64);
+            self.bytes_left = self.bytes_left.saturating_sub(bytes as u64);
+            // A quarter more allows for the allocator.
+            let element_bytes = (bytes / self.count) as u64 * 5 / 4 + ELEMENT_OVERHEAD;
+            if self.bytes_left.saturating_sub(element_bytes.saturating_mul(*elements_left)) > self.room / 2 {
+                count_max = count_max.min(CAUTIOUS_ELEMENTS);
+            }
+        }
+        self.count = (self.count * self.bytes / bytes.max(1)).clamp(1, count_max);
     }
 }
 
@@ -80,6 +110,10 @@ impl<'a> PieceReader<'a> {
 
     pub fn next(&mut self, side: &mut Side) -> Result<Option<Piece>, ImportError> {
         let (Some(position), key) = (self.position, self.key) else { return Ok(None) };
+        if self.kind == ValueType::List && position == 0 {
+            let length = side.call_for(self.database, key, &[b"LLEN", key])?.as_int().unwrap_or(0);
+            self.size = self.size.in_order(length.unsigned_abs());
+        }
         let end = position.saturating_add(self.size.count as u64);
         let [start, last, count] =
             [position, end - 1, self.size.count as u64].map(|number| number.to_string().into_bytes());
@@ -176,5 +210,38 @@ impl Piece {
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The number of pieces in which a list is read with 2 MB of room, and the bytes of the largest.
+    fn read(elements: &[usize]) -> (usize, usize) {
+        let memory = elements.iter().map(|bytes| *bytes as u64 + 2).sum();
+        let mut size = PieceSize::new(500_000, 2_000_000, memory).in_order(elements.len() as u64);
+        let mut rest = elements;
+        let mut pieces = Vec::new();
+        while !rest.is_empty() {
+            let (piece, after) = rest.split_at(size.count.min(rest.len()));
+            pieces.push(piece.iter().sum());
+            size.adapt(piece.iter().sum());
+            rest = after;
+        }
+        (pieces.len(), pieces.into_iter().max().unwrap())
+    }
+
+    #[test]
+    fn long_elements_after_short_ones_stay_within_the_room() {
+        let (short, long) = (&[8; 2000][..], &[100_000; 100][..]);
+        for parts in [[short, long, short], [long, short, long], [short, short, &[20_000; 500]]] {
+            assert!(read(&parts.concat()).1 <= 1_000_000);
+        }
+    }
+
+    #[test]
+    fn even_elements_come_in_few_pieces() {
+        assert!(read(&[100; 200_000]).0 < 210);
     }
 }

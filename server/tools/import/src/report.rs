@@ -86,6 +86,8 @@ pub enum KeyProblem {
     NoRoom { bytes: u64, room: u64 },
     #[error("the target has another value under this name; --replace would overwrite it")]
     Taken,
+    #[error("the source has deleted it, but the target had it before the import, and keeps it")]
+    Kept,
     #[error("memcached's text protocol cannot name a key of over 186 bytes with spaces or control characters")]
     Unnameable,
     #[error("the target lacks it")]

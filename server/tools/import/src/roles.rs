@@ -5,7 +5,7 @@
 
 use crate::ImportError;
 use larder_base::info::{Info, parts};
-use larder_remote::{Endpoint, join_address};
+use larder_remote::{Endpoint, NodeConnection, join_address};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -33,6 +33,10 @@ pub struct Roles {
 impl Roles {
     pub fn new(side: &'static str) -> Roles {
         Roles { side, primary: None, replicas: BTreeMap::new(), unaccounted: BTreeSet::new(), has_sentinels: false }
+    }
+
+    pub fn replicas(&self) -> impl Iterator<Item = &String> {
+        self.replicas.keys()
     }
 
     /// Fails if another server has taken over. `info` is `None` during an outage.
@@ -86,11 +90,16 @@ fn replicas_of(info: &Info) -> BTreeMap<String, u64> {
 }
 
 fn ask(endpoint: &Endpoint, address: &str) -> Option<Info> {
+    connect_briefly(endpoint, address)?.info(&["INFO"]).ok()
+}
+
+/// A connection to a replica, with short timeouts.
+pub fn connect_briefly(endpoint: &Endpoint, address: &str) -> Option<NodeConnection> {
     let mut endpoint = endpoint.clone();
     endpoint.timeouts.connect_timeout = Some(ASK_TIMEOUT);
     endpoint.timeouts.read_timeout = Some(ASK_TIMEOUT);
     endpoint.setup = |_| Ok(());
-    endpoint.connect_to(address).ok()?.info(&["INFO"]).ok()
+    endpoint.connect_to(address).ok()
 }
 
 /// Whether a former replica was promoted. It is the primary itself if the primary's address has followed a failover.

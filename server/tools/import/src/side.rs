@@ -51,6 +51,10 @@ impl Request {
         self
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.commands.is_empty()
+    }
+
     /// The name of each command, which is the third line of its encoding.
     fn names(&self) -> impl Iterator<Item = &[u8]> {
         self.commands.iter().filter_map(|command| Some(command.split(|byte| *byte == b'\n').nth(2)?.trim_ascii_end()))
@@ -166,7 +170,7 @@ impl Side {
             if let Some(before) = self.primaries.get(&address) {
                 // Tracking does not report SWAPDB.
                 let swaps = |info: &Info| info.calls().find(|(name, _)| *name == "swapdb").map(|(_, calls)| calls);
-                if swaps(&info) != swaps(before) || info.get("run_id") != before.get("run_id") {
+                if swaps(&info) != swaps(before) || history::has_new_counters(before, &info) {
                     self.doubt(&address);
                 }
             }
@@ -211,6 +215,11 @@ impl Side {
     fn command_flags(&mut self, name: &str) -> Result<Option<Vec<Reply>>, ImportError> {
         let flags = |reply: &Reply| Some(reply.as_slice()?.first()?.as_slice()?.get(2)?.as_slice()?.to_vec());
         Ok(self.ask(&["COMMAND", "INFO", name])?.map(|reply| flags(&reply).unwrap_or_default()))
+    }
+
+    /// Whether hash fields can expire there, as far as it tells.
+    pub fn has_field_ttls(&mut self) -> Result<bool, ImportError> {
+        Ok(self.command_flags("hpexpireat")?.is_none_or(|flags| !flags.is_empty()))
     }
 
     /// The memory that the replies to the import may take on any primary without doing harm.
@@ -309,7 +318,7 @@ impl Side {
     pub fn run(&mut self, database: u64, requests: &[Request]) -> Result<Vec<Vec<Reply>>, ImportError> {
         let mut replies = vec![Vec::new(); requests.len()];
         let mut routes: BTreeMap<&str, Vec<Route>> = BTreeMap::new();
-        for (index, request) in requests.iter().enumerate().filter(|(_, request)| !request.commands.is_empty()) {
+        for (index, request) in requests.iter().enumerate().filter(|(_, request)| !request.is_empty()) {
             let owner = self.map.owner(request.slot).unwrap_or(&self.guide);
             routes.entry(owner).or_default().push(Route { index, is_asking: false });
         }

@@ -69,6 +69,7 @@ pub struct StreamReader<'a> {
 
 impl<'a> StreamReader<'a> {
     pub fn new(database: u64, key: &'a [u8], info: StreamInfo, size: PieceSize) -> Self {
+        let size = size.in_order(number(&info.0, "length").unwrap_or(0).unsigned_abs());
         StreamReader { database, key, info, position: Some(StreamId::MIN), size }
     }
 

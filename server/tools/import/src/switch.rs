@@ -37,12 +37,15 @@ pub fn run(mirror: &mut Mirror<'_>, mut pause: Pause) -> Result<(), ImportError>
     mirror.pair.operator.notify(Event::Switch(mirror.report.pause.unwrap_or_default()));
     let switched = wait(mirror, &mut pause).and_then(|()| disconnect_clients(mirror, &mut pause));
     if let Err(error) = pause.end().and(switched) {
+        let source = &mut mirror.pair.source;
+        if source.refresh().is_err_and(|error| error.is_temporary()) || !source.history.rewound.is_empty() {
+            return Err(ImportError::SourceGone);
+        }
         if matches!(error, ImportError::PauseLapsed) {
             // The error stands without the names.
             _ = name_written_keys(mirror, &KeyProblem::WriteInPause);
         }
-        let has_own_advice = matches!(error, ImportError::FailedOver { .. });
-        return Err(if has_own_advice { error } else { ImportError::SwitchFailed(Box::new(error)) });
+        return Err(ImportError::SwitchFailed(Box::new(error)));
     }
     watch_source(mirror)
 }
@@ -96,8 +99,10 @@ fn check_sides(mirror: &mut Mirror<'_>) -> Result<(), ImportError> {
 /// Closes the connections of the source, so that the writes that wait never run, and subscribers look for the new address.
 fn disconnect_clients(mirror: &mut Mirror<'_>, pause: &mut Pause) -> Result<(), ImportError> {
     let pair = &mut mirror.pair;
-    if let Some(subscribers) = patiently(|| clients::describe(&mut pair.source, "pubsub"))? {
-        pair.warn(&format!("subscribers of the source are disconnected: {subscribers}"));
+    for (kind, name) in [("normal", "clients"), ("pubsub", "subscribers")] {
+        if let Some(found) = patiently(|| clients::describe(&mut pair.source, kind))? {
+            pair.warn(&format!("{name} of the source are disconnected: {found}"));
+        }
     }
     match patiently(|| clients::close_all(&mut pair.source)) {
         Err(error @ ImportError::Refused { .. }) => pair.warn(&format!("{error}. Writes that waited may run there")),
@@ -107,6 +112,11 @@ fn disconnect_clients(mirror: &mut Mirror<'_>, pause: &mut Pause) -> Result<(), 
     if mirror.source_watch.take().is_some() {
         mirror.source_watch = patiently(|| Watch::start(&mut pair.source))?;
     }
+    // The waits that have ended in the pause are no writes, even if keys expire after it.
+    if !patiently(|| pair.source.refresh().and_then(|()| pair.source.foreign_writes()))?.is_empty() {
+        return Err(ImportError::PauseLapsed);
+    }
+    patiently(|| pair.source.start_audit())?;
     pause.check(&pair.source)
 }
 
@@ -123,6 +133,9 @@ pub fn watch_source(mirror: &mut Mirror<'_>) -> Result<(), ImportError> {
         if let Ok(Some(clients)) = clients::describe(&mut mirror.pair.source, kind) {
             mirror.pair.warn(&format!("{warning}: {clients}"));
         }
+    }
+    if let Some(subscribers) = clients::describe_replica_subscribers(&mirror.pair.source) {
+        mirror.pair.warn(&format!("subscribers of the source's replicas miss the target's messages: {subscribers}"));
     }
     if mirror.pair.source.audit.is_none() {
         return name_written_keys(mirror, &KeyProblem::LateWrite).map_err(unwatched);

@@ -29,6 +29,8 @@ pub enum CopyOutcome {
         is_stream: bool,
     },
     Deleted,
+    /// The target has it of its own, with the same value.
+    Shared,
     /// Neither side has it.
     Absent,
     Failed(KeyProblem),
@@ -131,6 +133,9 @@ impl Transfer<'_, '_> {
         let mut converted = Vec::new();
         for copy in copies.iter_mut().filter(|copy| matches!(copy.problem, Some(KeyProblem::Refused(_)))) {
             match values::make_portable(copy.key, &copy.payload) {
+                Ok((_, additions)) if !additions.is_empty() && !self.pair.target.has_field_ttls()? => {
+                    copy.problem = Some(KeyProblem::Refused("its fields have TTLs, which the target lacks".to_owned()));
+                }
                 Ok(portable) => {
                     (copy.payload, copy.additions) = portable;
                     converted.push(copy);
@@ -150,8 +155,9 @@ impl Transfer<'_, '_> {
         for (copy, replies) in copies.iter_mut().zip(self.pair.target.run(self.database, &additions)?) {
             copy.problem = copy.problem.take().or(write_problem(&replies)?);
         }
-        self.adopt_equal(&mut copies)?;
-        let outcome = |KeyCopy { payload, problem, .. }| match problem {
+        self.share_equal(&copies)?;
+        let outcome = |KeyCopy { key, payload, problem, .. }| match problem {
+            Some(KeyProblem::Taken) if self.pair.ownership.is_shared(self.database, key) => CopyOutcome::Shared,
             Some(problem) => CopyOutcome::Failed(problem),
             None => CopyOutcome::Written { bytes: payload.len() as u64, is_stream: values::is_stream(&payload) },
         };
@@ -172,7 +178,8 @@ impl Transfer<'_, '_> {
         if !requests.is_empty() {
             self.pair.target.databases.insert(self.database);
         }
-        for (copy, replies) in copies.into_iter().zip(self.pair.target.run(self.database, &requests)?) {
+        let absent = self.unowned_absent(&copies.iter().map(|copy| copy.key).collect::<Vec<_>>())?;
+        for (copy, replies) in copies.into_iter().zip(self.run_writes(&requests, &absent)?) {
             copy.problem = write_problem(&replies)?;
             if copy.problem.is_none() {
                 self.pair.ownership.claim(self.database, copy.key);
@@ -181,14 +188,39 @@ impl Transfer<'_, '_> {
         Ok(())
     }
 
-    /// Takes over the keys that the target already has with the same value, as after an earlier attempt.
-    fn adopt_equal(&mut self, copies: &mut [KeyCopy<'_>]) -> Result<(), ImportError> {
-        let taken: Vec<_> = copies.iter_mut().filter(|copy| copy.problem == Some(KeyProblem::Taken)).collect();
-        let keys: Vec<&[u8]> = taken.iter().map(|copy| copy.key).collect();
-        for (copy, difference) in taken.into_iter().zip(self.compare(&keys)?) {
-            if difference.is_none() {
-                copy.problem = None;
-                self.pair.ownership.claim(self.database, copy.key);
+    /// Those of some keys that neither belong to the import nor exist on the target.
+    pub fn unowned_absent<'k>(&mut self, keys: &[&'k [u8]]) -> Result<Vec<&'k [u8]>, ImportError> {
+        let unowned: Vec<&[u8]> =
+            keys.iter().copied().filter(|key| !self.pair.ownership.has(self.database, key)).collect();
+        let requests: Vec<Request> = unowned.iter().map(|key| Request::new(key, &[b"EXISTS", key])).collect();
+        let replies = self.pair.target.run(self.database, &requests)?;
+        Ok(unowned
+            .into_iter()
+            .zip(replies)
+            .filter(|(_, replies)| *replies == [Reply::Int(0)])
+            .map(|(key, _)| key)
+            .collect())
+    }
+
+    /// Runs writes on the target. If their replies are lost, the keys that were `absent` may now be the import's.
+    pub fn run_writes(&mut self, requests: &[Request], absent: &[&[u8]]) -> Result<Vec<Vec<Reply>>, ImportError> {
+        let replies = self.pair.target.run(self.database, requests);
+        if replies.is_err() {
+            for key in absent {
+                self.pair.ownership.claim(self.database, key);
+            }
+        }
+        replies
+    }
+
+    /// Notes which of the names that are taken have the source's value.
+    fn share_equal(&mut self, copies: &[KeyCopy<'_>]) -> Result<(), ImportError> {
+        let taken = copies.iter().filter(|copy| copy.problem == Some(KeyProblem::Taken));
+        let keys: Vec<&[u8]> = taken.map(|copy| copy.key).collect();
+        for (key, difference) in keys.iter().zip(self.compare(&keys)?) {
+            match difference {
+                None => self.pair.ownership.share(self.database, key),
+                Some(_) => self.pair.ownership.release(self.database, key),
             }
         }
         Ok(())
@@ -199,7 +231,13 @@ impl Transfer<'_, '_> {
         let Pair { target, ownership, .. } = &mut *self.pair;
         let is_deletable = |key: &[u8]| target.databases.contains(&self.database) && ownership.has(self.database, key);
         let request = |key: &&[u8]| {
-            if is_deletable(key) { Request::new(key, &[b"UNLINK", key]) } else { Request::empty(key) }
+            if is_deletable(key) {
+                Request::new(key, &[b"UNLINK", key])
+            } else if ownership.is_shared(self.database, key) {
+                Request::new(key, &[b"EXISTS", key])
+            } else {
+                Request::empty(key)
+            }
         };
         let requests: Vec<Request> = keys.iter().map(request).collect();
         if keys.iter().any(|key| is_deletable(key)) {
@@ -207,12 +245,14 @@ impl Transfer<'_, '_> {
         }
         let mut outcomes = Vec::new();
         for (key, replies) in keys.iter().zip(target.run(self.database, &requests)?) {
-            if let Some(problem) = write_problem(&replies)? {
+            let has_existed = replies == [Reply::Int(1)];
+            let is_kept = has_existed && !ownership.has(self.database, key);
+            if let Some(problem) = write_problem(&replies)?.or(is_kept.then_some(KeyProblem::Kept)) {
                 outcomes.push(CopyOutcome::Failed(problem));
                 continue;
             }
             ownership.release(self.database, key);
-            outcomes.push(if replies == [Reply::Int(1)] { CopyOutcome::Deleted } else { CopyOutcome::Absent });
+            outcomes.push(if has_existed { CopyOutcome::Deleted } else { CopyOutcome::Absent });
         }
         Ok(outcomes)
     }

@@ -69,6 +69,22 @@ fn a_stream_in_pieces_keeps_its_groups_in_all_directions() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-8", ignore = "needs redis-8")]
+fn long_elements_among_short_ones_make_the_source_evict_nothing() {
+    let (mut source, mut target) = (Node::redis_8(&[]), Node::start());
+    fill(&mut source, 3000);
+    let script = "for n = 1, 5000 do
+        local text = ('x'):rep(n > 2000 and n <= 2100 and 100000 or 8)
+        redis.call('RPUSH', 'list', text) redis.call('XADD', 'stream', n, 'f', text)
+    end";
+    eval(&mut source, script);
+    leave_free(&mut source, 10);
+    Importer::between(&source, &target, "--source-load 100").succeeds();
+    Importer::between(&source, &target, "--verify --source-load 100").succeeds();
+    assert_eq!((source.info_number("evicted_keys"), target.int("DBSIZE")), (0, 3002));
+}
+
+#[test]
 fn a_large_stream_that_keeps_growing_is_copied() {
     let (mut source, mut target) = (Node::start(), Node::start());
     fill_stream(&mut source, "log", 6000);

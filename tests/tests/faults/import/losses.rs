@@ -145,3 +145,34 @@ fn a_cutover_carries_what_no_message_reports() {
     target.check_matches("XPENDING s g", "[0, *");
     target.check("EXISTS settings", "1");
 }
+
+#[test]
+#[cfg_attr(missing = "redis-8", ignore = "needs redis-8")]
+fn functions_that_cannot_be_read_fail_the_check_and_the_import() {
+    for mut source in [Node::redis_8(&[]), Node::start()] {
+        let target = Node::start();
+        let url = user_url(&mut source, "~* +@all -function");
+        Importer::start(&url, target.address(), "").succeeds();
+        let library = "#!lua name=answers\nredis.register_function('answer', function() return 42 end)";
+        assert!(!source.call_words(&["FUNCTION", "LOAD", library]).is_error());
+        let checked = Importer::start(&url, target.address(), "--check").expect("checked");
+        assert!(checked["problems"].to_string().contains("refuses FUNCTION DUMP"), "{checked}");
+        Importer::start(&url, target.address(), "").fails("the functions differ");
+    }
+}
+
+#[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
+fn a_hash_arrives_with_the_ttls_of_its_fields_or_not_at_all() {
+    let (mut source, mut target) = (Node::start(), Node::reference(&[]));
+    run(&mut source, &["HSET hash a 1 b 2", "HEXPIRE hash 1000 FIELDS 1 a"]);
+    run(&mut target, &["SET hash old"]);
+    let mut importer = Importer::between(&source, &target, "--replace");
+    if target.text("COMMAND INFO hexpire") == "[nil]" {
+        importer.fails("not copied: 1");
+        target.check("GET hash", "old");
+    } else {
+        importer.succeeds();
+        assert_eq!(check_same_data(&[&source, &target]), 1);
+    }
+}

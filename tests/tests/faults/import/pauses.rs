@@ -107,6 +107,35 @@ fn a_lost_link_does_not_end_the_pause_but_a_restart_of_the_target_does() {
     }
 }
 
+#[test]
+#[cfg_attr(missing = "redis-8", ignore = "needs redis-8")]
+fn a_worker_whose_wait_times_out_in_the_pause_has_not_written() {
+    for source in [Node::redis_8(&[]), Node::start()] {
+        let target = Node::start();
+        let mut importer = Importer::between(&source, &target, CUTOVER);
+        importer.expect("ready");
+        let mut worker = source.connect();
+        worker.connection().send(&["BRPOP", "jobs", "2"]).unwrap();
+        importer.press_enter();
+        importer.expect("switch");
+        worker.connection().receive().unwrap();
+        importer.press_enter();
+        importer.succeeds();
+    }
+}
+
+#[test]
+fn a_source_that_restarts_during_the_switch_leaves_the_only_copy_on_the_target() {
+    let (mut source, restarted, target) = (Node::start(), Node::start(), Node::start());
+    fill(&mut source, 10);
+    let proxy = FaultProxy::to(source.address());
+    let mut importer = Importer::start(proxy.address(), target.address(), CUTOVER);
+    importer.pause();
+    proxy.set_target(restarted.address());
+    proxy.cut();
+    importer.fails("point all clients at the target, and do not use --replace");
+}
+
 /// A Sentinel that fails over alone. Dropping it kills the process.
 struct Sentinel {
     child: Child,
@@ -156,9 +185,12 @@ fn a_pause_makes_no_sentinel_fail_over() {
         listener.connection().receive().unwrap();
         assert_eq!(replica.info("role").unwrap(), "slave");
     }
+    let mut subscriber = replica.connect();
+    subscriber.call("SUBSCRIBE news");
     importer.press_enter();
     importer.succeeds();
     importer.check_warning("Sentinels watch the source");
+    importer.check_warning("subscribers of the source's replicas miss the target's messages: 2");
     assert_eq!(check_same_data(&[&source, &target]), 100);
 }
 

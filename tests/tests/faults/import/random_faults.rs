@@ -138,7 +138,7 @@ impl Trial {
                 importer.press_enter();
             }
             if phase == self.phase {
-                let longest_ms = if phase == Phase::Pausing { 150 } else { 600 };
+                let longest_ms = if matches!(phase, Phase::Copying | Phase::Pausing) { 150 } else { 600 };
                 idle(Duration::from_millis(self.random.below(longest_ms) as u64));
                 self.strike(importer, writer);
             }
@@ -205,7 +205,7 @@ impl Trial {
             Fault::Failover => run(server.successor.as_mut().unwrap(), &["REPLICAOF NO ONE", "SET promoted 1"]),
             Fault::Memory => {
                 let policy = if self.hits_source || choice % 2 == 0 { "noeviction" } else { "allkeys-lru" };
-                let limit = server.node.info_number("used_memory") + choice as i64 * 5000;
+                let limit = server.node.info_number("used_memory") + (choice as i64 - 30) * 10_000;
                 run(&mut server.node, &[&format!("CONFIG SET maxmemory-policy {policy} maxmemory {limit}")]);
             }
             Fault::ForeignWrite => {

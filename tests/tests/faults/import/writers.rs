@@ -69,6 +69,8 @@ fn a_second_source_merges_into_a_target_that_is_in_use() {
     let report = Importer::between(&second, &target, "--merge").fails("not copied: 1");
     assert!(named(&report, "not_copied_keys")[0].starts_with(r#""key:2" the target has another value"#));
     run(&mut second, &["DEL key:2"]);
+    // What the first attempt has written is the target's now.
+    run(&mut target, &["DEL second:1 second:2"]);
     let proxy = FaultProxy::to(second.address());
     let mut importer = Importer::start(proxy.address(), target.address(), "--merge --cutover --pause-max 1m");
     importer.expect("ready");
@@ -107,5 +109,48 @@ fn writers_and_subscribers_that_stay_behind_are_named() {
         let reason = "it was written on the source after the pause";
         assert_eq!(named(&report, "different_keys"), [format!("\"key:1\" {reason}"), format!("\"late\" {reason}")]);
         importer.check_warning("subscribers are connected to the source");
+    }
+}
+
+#[test]
+fn a_merge_keeps_an_equal_key_of_the_target_and_refills_it_after_a_flush() {
+    let (mut source, mut target) = (Node::start(), Node::start());
+    run(&mut source, &["MSET both 1 copied 1"]);
+    run(&mut target, &["SET both 1"]);
+    let mut importer = Importer::between(&source, &target, "--merge --follow");
+    importer.expect("following");
+    run(&mut source, &["DEL both"]);
+    assert!(importer.expect("not-copied")["reason"].to_string().contains("the target had it before"));
+    target.check("EXISTS both copied", "2");
+    run(&mut target, &["FLUSHALL"]);
+    wait_until("the copy is back", || target.int("EXISTS copied") == 1);
+}
+
+#[test]
+fn writes_that_a_restart_or_reset_of_the_target_hides_are_kept() {
+    for (restarts, has_own_key) in [(true, true), (false, true), (true, false), (false, false)] {
+        let (mut source, mut target, mut restarted) = (Node::start(), Node::start(), Node::start());
+        fill(&mut source, 100);
+        fill(&mut restarted, 100);
+        let proxy = FaultProxy::to(target.address());
+        let mut importer = Importer::start(source.address(), proxy.address(), "--follow");
+        importer.expect("following");
+        proxy.refuse();
+        run(&mut source, &["DEL key:1", "SET key:2 changed"]);
+        let current = if restarts { &mut restarted } else { &mut target };
+        if has_own_key {
+            run(current, &["SET own 1"]);
+        }
+        run(current, &["CONFIG RESETSTAT"]);
+        proxy.set_target(current.address());
+        proxy.heal();
+        importer.signal("INT");
+        if has_own_key {
+            importer.fails("has keys or values that the source lacks");
+            current.check("EXISTS own", "1");
+        } else {
+            importer.succeeds();
+            assert_eq!(check_same_data(&[&source, current]), 99);
+        }
     }
 }

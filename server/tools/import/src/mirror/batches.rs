@@ -211,7 +211,7 @@ impl<'a> Mirror<'a> {
                     self.streams.remove(key);
                 }
             }
-            CopyOutcome::Absent => {}
+            CopyOutcome::Shared | CopyOutcome::Absent => {}
         }
         self.report.not_copied.remove(database, key);
         if self.is_comparing && self.target_watch.is_none() {

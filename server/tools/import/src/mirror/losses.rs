@@ -1,9 +1,11 @@
-//! Tells why many keys are gone from the source. Only the deletions of its clients may reach the target.
+//! Tells why the target has keys that the source lacks. Only those that the source's clients have deleted may go.
 
 use super::batches::{Batch, KeyOrigin};
 use super::{Mirror, Task};
 use crate::feed::{Feed, SCAN_COUNT};
-use crate::side::slots_of;
+use crate::flags::ImportMode;
+use crate::side::{Slots, slots_of};
+use crate::watch::Watch;
 use crate::{ImportError, large};
 use std::collections::HashSet;
 
@@ -11,42 +13,79 @@ use std::collections::HashSet;
 const EVICTION_LOSS_DIVISOR: u64 = 10;
 
 impl Mirror<'_> {
-    /// After a restart or a lossy failover of the source, fails unless it has every key of the target, with the same value.
+    /// Fails if a copy could destroy data, after either side has restarted.
+    pub(super) fn audit_restarts(&mut self) -> Result<(), ImportError> {
+        if self.needs_audit() {
+            self.audit_source()?;
+            self.audit_target()?;
+            self.refresh()?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn needs_audit(&self) -> bool {
+        !self.pair.source.history.rewound.is_empty() || !self.pair.target.history.uncounted.is_empty()
+    }
+
+    /// After a restart or a lossy failover, the source must have every key of the target, with the same value.
     ///
     /// A difference may also come from a new write. But nothing tells that from a lost one, and the target may now have the
     /// only copy.
-    pub(super) fn audit_rewound_slots(&mut self) -> Result<(), ImportError> {
+    fn audit_source(&mut self) -> Result<(), ImportError> {
         let slots = self.pair.source.history.rewound.clone();
-        if slots.is_empty() {
-            return Ok(());
-        }
-        if self.report.has_written {
+        if self.report.has_written && !slots.is_empty() {
             self.pair.warn("the source has restarted or failed over. Nothing is copied until its keys are compared");
-            let mut feed = Feed::default();
-            for &database in &self.pair.target.databases {
-                feed.sweep(database, &slots);
-            }
-            while let Some(mut found) = feed.next_batch(&mut self.pair)? {
-                let database = found.database;
-                found
-                    .keys
-                    .retain(|key| !large::is_temporary(key) && self.report.not_copied.get(database, key).is_none());
-                self.run_batch(Batch { task: Task::Audit, database, origin: KeyOrigin::TargetScan }, &found.keys)?;
-                if !self.suspects.is_empty() {
-                    for (database, key, problem) in self.suspects.drain(..) {
-                        self.report.differences.add(database, &key, problem);
-                    }
-                    return Err(ImportError::SourceLost);
-                }
-                feed.finish_batch(found);
-            }
-            if !self.functions.has_survived(&mut self.pair)? {
+            if !self.has_only_copies(&slots, false)? || !self.functions.has_survived(&mut self.pair)? {
                 return Err(ImportError::SourceLost);
             }
         }
         self.pair.source.history.rewound.clear();
         self.pair.source.doubtful.extend(slots);
-        self.refresh()
+        Ok(())
+    }
+
+    /// The writes of other clients just before a restart of the target are counted nowhere. So its keys must be copies.
+    fn audit_target(&mut self) -> Result<(), ImportError> {
+        let slots = self.pair.target.history.uncounted.clone();
+        if self.pair.target.audit.is_some() && !slots.is_empty() && !self.has_only_copies(&slots, true)? {
+            return Err(ImportError::TargetDiverged);
+        }
+        self.pair.target.history.uncounted.clear();
+        Ok(())
+    }
+
+    /// Whether the source has the target's keys in some slots, with equal values. It names the first that differ. With
+    /// `trusts_changes`, a key may differ if the source has changed it since its copy.
+    fn has_only_copies(&mut self, slots: &Slots, trusts_changes: bool) -> Result<bool, ImportError> {
+        let mut feed = Feed::default();
+        for &database in &self.pair.target.databases {
+            feed.sweep(database, slots);
+        }
+        let changed: HashSet<Vec<u8>> = self.to_copy.keys.iter().chain(&self.streams).cloned().collect();
+        while let Some(mut found) = feed.next_batch(&mut self.pair)? {
+            let database = found.database;
+            found.keys.retain(|key| {
+                self.pair.ownership.has(database, key)
+                    && !large::is_temporary(key)
+                    && self.report.not_copied.get(database, key).is_none()
+            });
+            self.run_batch(Batch { task: Task::Audit, database, origin: KeyOrigin::TargetScan }, &found.keys)?;
+            let mut suspects = std::mem::take(&mut self.suspects);
+            if trusts_changes && !suspects.is_empty() {
+                let watch = self.source_watch.as_ref();
+                watch.map(Watch::catch_up).transpose()?;
+                suspects
+                    .retain(|(_, key, _)| !changed.contains(key) && !watch.is_some_and(|watch| watch.contains(key)));
+            }
+            if !suspects.is_empty() {
+                for (database, key, problem) in suspects {
+                    self.report.differences.add(database, &key, problem);
+                }
+                return Ok(false);
+            }
+            feed.finish_batch(found);
+        }
+        Ok(true)
     }
 
     /// An evicted key is deleted on the target, since no client would invalidate it there. That must not empty the target.
@@ -56,7 +95,16 @@ impl Mirror<'_> {
         if loss > (source.key_count() + loss) / EVICTION_LOSS_DIVISOR {
             return Err(ImportError::SourceEvicted(loss));
         }
-        if source.history.evicted > 0 {
+        // The first evictions of its life are likely the import's doing, unless that only follows.
+        let evicted = source.history.evicted;
+        let only_follows = matches!(self.pair.job.mode, ImportMode::Follow { .. }) && !self.is_scanning();
+        if evicted > 0 && !self.is_source_full {
+            if !only_follows {
+                return Err(ImportError::SourceEvicted(evicted));
+            }
+            self.is_source_full = true;
+        }
+        if evicted > 0 {
             self.pair.warn("the source evicts keys for lack of memory, and the target loses them too");
         }
         Ok(())
