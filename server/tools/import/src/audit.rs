@@ -13,8 +13,8 @@ use std::fmt;
 pub const DRY_RUN_MARK: [&[u8]; 2] = [b"OBJECT", b"REFCOUNT"];
 const DRY_RUN_COUNTER: &str = "object|refcount";
 
-/// Write commands that leave keys as they are: they move slots, or change libraries or Larder's guards.
-const HARMLESS_WRITES: [&str; 5] = ["migrate", "restore-asking", "trimslots", "function", "cache.guard"];
+/// Write commands that leave keys as they are: they move slots, or change Larder's guards.
+const HARMLESS_WRITES: [&str; 4] = ["migrate", "restore-asking", "trimslots", "cache.guard"];
 
 /// Write commands, with the number of their calls.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -104,7 +104,12 @@ impl SentinelLinks {
             let is_old =
                 since.elapsed() >= SENTINEL_LINK_AGE_MIN || client.field("age").parse::<u64>().is_ok_and(|age| age > 2);
             if is_old && client.field("flags").contains('b') {
-                optional(link.call(&["CLIENT", "KILL", "ID", id]))?;
+                // Its subscription goes too. Sentinel would replace that after a silence, and then not reconnect for a second.
+                let name = client.field("name").replace("-cmd", "-pubsub");
+                let subscribers = list(link, "pubsub")?.unwrap_or_default();
+                let closed = subscribers.iter().filter(|subscriber| subscriber.field("name") == name).chain([&client]);
+                let kills: Vec<_> = closed.map(|client| ["CLIENT", "KILL", "ID", client.field("id")]).collect();
+                link.io(|connection| connection.pipeline(&kills))?;
             }
             seen.insert(id.to_owned(), since);
         }

@@ -71,6 +71,11 @@ pub enum ImportError {
     )]
     TargetDiverged,
     #[error(
+        "the target has restarted, failed over or been flushed, so the import cannot tell its keys from those of others. \
+         Check the target's data, and run the import again with --merge --replace"
+    )]
+    OwnershipLost,
+    #[error(
         "the source has lost {0} keys by eviction, so the import stops. Raise its maxmemory. To continue with the keys \
          that are left, run the import again with --replace"
     )]
@@ -119,8 +124,12 @@ pub enum ImportError {
     PauseLapsed,
     #[error("the switch was not confirmed within {}. Raise --switch-max if it needs longer", duration::format(*.0))]
     SwitchTooLong(Duration),
-    #[error("the target has restarted or failed over, and may have lost keys")]
-    TargetRewound,
+    #[error(
+        "the target has restarted, failed over, been flushed or become unreachable during the switch, and may lack keys. \
+         The source has all of them, and takes writes again: point all clients at the source. A new import with --replace \
+         discards what they have written to the target"
+    )]
+    TargetGone,
     #[error("the replica {0} has left the source, and Sentinel may have promoted it")]
     ReplicaGone(String),
     #[error(
@@ -134,7 +143,9 @@ pub enum ImportError {
          may have the only copy now. If the source has lost data, point all clients at the target, and do not use --replace"
     )]
     SourceGone,
-    #[error("clients still write to the source ({0}), and the target lacks those writes. Point them at the target")]
+    #[error(
+        "clients still write to the source ({0}), and the target does not get those commands. Point them at the target"
+    )]
     LateWrites(WriteCalls),
     #[error("the switch is made, but it is unknown whether clients still write to the source: {0}")]
     Unwatched(Box<ImportError>),

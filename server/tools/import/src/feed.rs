@@ -113,7 +113,7 @@ impl Feed {
             let found = keys.len() as u64;
             keys.retain(|key| scan.slots.contains(&slot::of(key).number()));
             if *is_target {
-                keys.retain(|key| pair.ownership.has(*database, key) || pair.ownership.is_shared(*database, key));
+                keys.retain(|key| pair.ownership.concerns(*database, key));
             }
             return Ok(Some(ScanBatch { is_target: *is_target, database: *database, keys, found, cursor }));
         }

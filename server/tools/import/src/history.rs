@@ -32,6 +32,10 @@ impl History {
         self.moved.entry(slot).or_insert_with(|| owner.to_owned());
     }
 
+    pub fn has_lost_data(&self) -> bool {
+        self.flushes > 0 || !self.rewound.is_empty()
+    }
+
     /// Takes the state of all primaries of a map.
     pub fn update(&mut self, primaries: &BTreeMap<String, Info>, map: &SlotOwners) {
         let mut evicted = 0;

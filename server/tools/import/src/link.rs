@@ -8,13 +8,22 @@ use std::time::SystemTime;
 /// The name of all connections, in `CLIENT LIST`.
 pub const CLIENT_NAME: &str = "larder-import";
 
-/// The codes of error replies after which a request may succeed later.
-const TEMPORARY_ERRORS: [&str; 7] =
-    ["CLUSTERDOWN ", "TRYAGAIN ", "LOADING ", "BUSY ", "MASTERDOWN ", "RATELIMIT ", "READONLY "];
+const TOO_MANY_CLIENTS: &str = "ERR max number of clients";
+
+/// The starts of error replies after which a request may succeed later.
+const TEMPORARY_ERRORS: [&str; 8] =
+    [TOO_MANY_CLIENTS, "CLUSTERDOWN ", "TRYAGAIN ", "LOADING ", "BUSY ", "MASTERDOWN ", "RATELIMIT ", "READONLY "];
 
 pub fn prepare(link: &mut NodeConnection) -> Result<(), NodeError> {
     // Reads of the importer should not change which keys the node evicts. Both commands are optional.
-    link.io(|connection| connection.pipeline(&[["CLIENT", "SETNAME", CLIENT_NAME], ["CLIENT", "NO-TOUCH", "ON"]]))?;
+    for words in [["CLIENT", "SETNAME", CLIENT_NAME], ["CLIENT", "NO-TOUCH", "ON"]] {
+        // A server with too many clients says so, and closes the connection.
+        if let Reply::Error(reply) = link.io(|connection| connection.call(&words))?
+            && reply.starts_with(TOO_MANY_CLIENTS.as_bytes())
+        {
+            return Err(link.refused(&words, &reply));
+        }
+    }
     (0..3).try_for_each(|_| link.read_clock())
 }
 

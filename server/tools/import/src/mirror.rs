@@ -157,8 +157,8 @@ impl<'a> Mirror<'a> {
             Err(ImportError::Stopped) => {}
             ended => return ended,
         }
-        if self.source_watch.is_none() {
-            // The running scan may have passed keys that have changed since.
+        if self.source_watch.is_none() || self.pair.ownership.has_shared() {
+            // The running scan may have passed keys that have changed since. So may shared keys have, on the target.
             self.to_copy.rescan(&all_slots());
             self.pair.warn("a last scan copies what has changed");
         }
@@ -269,6 +269,7 @@ impl<'a> Mirror<'a> {
         self.target_watch = None;
         self.pair.target.audit = None;
         self.pair.target.history.rewound.clear();
+        self.pair.target.history.flushes = 0;
     }
 
     /// Plans to copy all keys again.
@@ -418,10 +419,6 @@ impl<'a> Mirror<'a> {
         self.overflows += u32::from(has_overflowed && !self.to_copy.has_planned_all());
         let mut doubtful = std::mem::take(&mut source.doubtful);
         doubtful.append(&mut target.doubtful);
-        // Where other clients may write, their flush also removes the copies.
-        if std::mem::take(&mut target.history.flushes) > 0 {
-            doubtful = all_slots();
-        }
         if self.report.has_written {
             self.to_copy.rescan(&doubtful);
             self.report.evicted = target.history.evicted;
@@ -445,7 +442,7 @@ impl<'a> Mirror<'a> {
         if self.overflows >= OVERFLOWS_MAX && !matches!(self.pair.job.mode, ImportMode::Follow { .. }) {
             return Err(ImportError::Overflowing);
         }
-        if self.report.has_written { self.check_evictions() } else { Ok(()) }
+        if self.report.has_written { self.check_evictions().and_then(|()| self.check_ownership()) } else { Ok(()) }
     }
 
     /// Copies the functions, and plans to copy all streams if any group or counter may have changed.
@@ -486,7 +483,7 @@ impl<'a> Mirror<'a> {
                 let mut keys = keys.clone();
                 // The writes of other clients to their own keys are no differences.
                 if task == Task::Compare && self.report.has_written {
-                    keys.retain(|key| self.pair.ownership.has(database, key));
+                    keys.retain(|key| self.pair.ownership.concerns(database, key));
                 }
                 self.run_batch(Batch { task, database, origin: KeyOrigin::Change }, &keys)?;
             }

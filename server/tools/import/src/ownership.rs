@@ -27,6 +27,15 @@ impl Ownership {
         matches!(self, Ownership::Written { shared, hasher, .. } if shared.contains(&hasher.hash_one((database, key))))
     }
 
+    pub fn has_shared(&self) -> bool {
+        matches!(self, Ownership::Written { shared, .. } if !shared.is_empty())
+    }
+
+    /// Whether a key of the target should equal the source's.
+    pub fn concerns(&self, database: u64, key: &[u8]) -> bool {
+        self.has(database, key) || self.is_shared(database, key)
+    }
+
     pub fn claim(&mut self, database: u64, key: &[u8]) {
         if let Ownership::Written { owned, hasher, .. } = self {
             owned.insert(hasher.hash_one((database, key)));

@@ -103,6 +103,9 @@ impl<'a> Pair<'a> {
             caveats
                 .push("Sentinels watch the source. They keep naming it, so clients that ask them need a new setting");
         }
+        if !self.sample.has_sizes {
+            caveats.push("the source refuses MEMORY USAGE, so even large values travel whole");
+        }
         if has("master_link_status", "down") {
             caveats.push("the source is a replica that has lost its primary, so its keys may be outdated");
         }

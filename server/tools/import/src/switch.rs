@@ -41,6 +41,10 @@ pub fn run(mirror: &mut Mirror<'_>, mut pause: Pause) -> Result<(), ImportError>
         if source.refresh().is_err_and(|error| error.is_temporary()) || !source.history.rewound.is_empty() {
             return Err(ImportError::SourceGone);
         }
+        let target = &mut mirror.pair.target;
+        if target.refresh().is_err_and(|error| error.is_temporary()) || target.history.has_lost_data() {
+            return Err(ImportError::TargetGone);
+        }
         if matches!(error, ImportError::PauseLapsed) {
             // The error stands without the names.
             _ = name_written_keys(mirror, &KeyProblem::WriteInPause);
@@ -93,7 +97,9 @@ fn check_sides(mirror: &mut Mirror<'_>) -> Result<(), ImportError> {
         return Err(ImportError::PauseLapsed);
     }
     mirror.pair.target.refresh()?;
-    if mirror.pair.target.history.rewound.is_empty() { Ok(()) } else { Err(ImportError::TargetRewound) }
+    // Clients may already use the target, so evictions fail the import only at its end.
+    mirror.report.evicted = mirror.pair.target.history.evicted;
+    if mirror.pair.target.history.has_lost_data() { Err(ImportError::TargetGone) } else { Ok(()) }
 }
 
 /// Closes the connections of the source, so that the writes that wait never run, and subscribers look for the new address.

@@ -99,7 +99,7 @@ fn a_lost_link_does_not_end_the_pause_but_a_restart_of_the_target_does() {
         proxies[usize::from(restarts)].cut();
         importer.press_enter();
         if restarts {
-            importer.fails("the target has restarted");
+            importer.fails("point all clients at the source");
         } else {
             importer.succeeds();
         }
@@ -134,6 +134,20 @@ fn a_source_that_restarts_during_the_switch_leaves_the_only_copy_on_the_target()
     proxy.set_target(restarted.address());
     proxy.cut();
     importer.fails("point all clients at the target, and do not use --replace");
+}
+
+#[test]
+fn evictions_of_the_target_during_the_switch_are_reported() {
+    let (mut source, mut target) =
+        (Node::start(), Node::start_with(&[("--maxmemory", "8mb"), ("--compress-values", "no")]));
+    fill(&mut source, 100);
+    let mut importer = Importer::between(&source, &target, CUTOVER);
+    importer.pause();
+    for number in 0..3000 {
+        target.int(&format!("SETRANGE new:{number} 5000 x"));
+    }
+    importer.press_enter();
+    importer.fails("the target has evicted");
 }
 
 /// A Sentinel that fails over alone. Dropping it kills the process.

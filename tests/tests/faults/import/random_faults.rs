@@ -176,7 +176,7 @@ impl Trial {
                 importer.signal(["INT", "TERM", "INT", "TERM", "KILL"][choice % 5]);
             }
             Fault::Terminal => {
-                if choice % 3 > 0 {
+                if !choice.is_multiple_of(3) {
                     importer.signal("HUP");
                 }
                 if choice % 3 < 2 {
@@ -204,12 +204,12 @@ impl Trial {
             }
             Fault::Failover => run(server.successor.as_mut().unwrap(), &["REPLICAOF NO ONE", "SET promoted 1"]),
             Fault::Memory => {
-                let policy = if self.hits_source || choice % 2 == 0 { "noeviction" } else { "allkeys-lru" };
+                let policy = if self.hits_source || choice.is_multiple_of(2) { "noeviction" } else { "allkeys-lru" };
                 let limit = server.node.info_number("used_memory") + (choice as i64 - 30) * 10_000;
                 run(&mut server.node, &[&format!("CONFIG SET maxmemory-policy {policy} maxmemory {limit}")]);
             }
             Fault::ForeignWrite => {
-                let name = if choice % 2 == 0 { "own" } else { "still" };
+                let name = if choice.is_multiple_of(2) { "own" } else { "still" };
                 let key = format!("{name}:{}", 1 + self.random.below(STILL_KEYS));
                 run(&mut server.node, &[&format!("SET {key} foreign")]);
                 self.foreign_key = Some(key);

@@ -113,7 +113,7 @@ fn writers_and_subscribers_that_stay_behind_are_named() {
 }
 
 #[test]
-fn a_merge_keeps_an_equal_key_of_the_target_and_refills_it_after_a_flush() {
+fn a_merge_keeps_an_equal_key_of_the_target_and_stops_at_its_flush() {
     let (mut source, mut target) = (Node::start(), Node::start());
     run(&mut source, &["MSET both 1 copied 1"]);
     run(&mut target, &["SET both 1"]);
@@ -122,8 +122,22 @@ fn a_merge_keeps_an_equal_key_of_the_target_and_refills_it_after_a_flush() {
     run(&mut source, &["DEL both"]);
     assert!(importer.expect("not-copied")["reason"].to_string().contains("the target had it before"));
     target.check("EXISTS both copied", "2");
-    run(&mut target, &["FLUSHALL"]);
-    wait_until("the copy is back", || target.int("EXISTS copied") == 1);
+    eval(&mut target, "redis.call('FLUSHALL') redis.call('SET', 'copied', 'mine')");
+    importer.fails("cannot tell its keys from those of others");
+    target.check("GET copied", "mine");
+}
+
+#[test]
+fn a_merge_checks_the_keys_that_it_shares_before_it_ends() {
+    let (mut source, mut target) = (Node::start(), Node::start());
+    run(&mut source, &["MSET changed 1 deleted 1"]);
+    run(&mut target, &["MSET changed 1 deleted 1"]);
+    let mut importer = Importer::between(&source, &target, "--merge --follow");
+    importer.expect("following");
+    run(&mut target, &["SET changed other", "DEL deleted"]);
+    importer.signal("INT");
+    importer.fails("not copied: 1");
+    target.check("MGET changed deleted", r#"["other", "1"]"#);
 }
 
 #[test]

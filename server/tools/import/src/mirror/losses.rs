@@ -4,6 +4,7 @@ use super::batches::{Batch, KeyOrigin};
 use super::{Mirror, Task};
 use crate::feed::{Feed, SCAN_COUNT};
 use crate::flags::ImportMode;
+use crate::ownership::Ownership;
 use crate::side::{Slots, slots_of};
 use crate::watch::Watch;
 use crate::{ImportError, large};
@@ -86,6 +87,16 @@ impl Mirror<'_> {
             feed.finish_batch(found);
         }
         Ok(true)
+    }
+
+    /// Where other clients may write, the import's list of its keys is void once the target has lost data. Others may have
+    /// used the names since, and deleted keys may be back.
+    pub(super) fn check_ownership(&self) -> Result<(), ImportError> {
+        if self.pair.target.history.has_lost_data() && !matches!(self.pair.ownership, Ownership::All) {
+            Err(ImportError::OwnershipLost)
+        } else {
+            Ok(())
+        }
     }
 
     /// An evicted key is deleted on the target, since no client would invalidate it there. That must not empty the target.
