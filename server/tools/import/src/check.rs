@@ -1,7 +1,7 @@
 //! `--check`: reads both sides, and names what would not work.
 
 use crate::feed::Feed;
-use crate::pair::Pair;
+use crate::pair::{Pair, check_empty};
 use crate::side::{Request, Side, all_slots};
 use crate::transfer::Transfer;
 use crate::watch::Watch;
@@ -60,8 +60,7 @@ pub fn run(mut pair: Pair<'_>) -> Result<CheckReport, ImportError> {
 
 impl CheckReport {
     fn check_target(&mut self, pair: &mut Pair<'_>) -> Result<(), ImportError> {
-        let keys = pair.target.key_count();
-        let is_empty = if keys == 0 || pair.job.accepts_keys() { Ok(()) } else { Err(ImportError::NotEmpty(keys)) };
+        let is_empty = check_empty(&pair.target, pair.job);
         let may_pause = if self.can_pause { pause::check_sentinels(&mut pair.source) } else { Ok(()) };
         for result in [pair.check_distinct(), is_empty, pair.check_databases(), proof::prove(pair, true), may_pause] {
             self.problems.extend(result.err().map(|error| error.to_string()));
@@ -165,7 +164,8 @@ impl CheckReport {
         let kept = if pair.job.merges { target.sum("used_memory") } else { 0 };
         let limit = target.sum("maxmemory");
         if limit > 0 && needed + kept > limit {
-            let (needed, limit) = (rounded(needed + kept), rounded(limit));
+            let needed = rounded(needed + kept);
+            let limit = rounded(limit);
             self.problems.push(format!("the keys take about {needed}, and the target's maxmemory is {limit}"));
         }
         let policy =

@@ -19,6 +19,10 @@ impl Client {
         self.0.split(' ').find_map(|field| field.strip_prefix(name)?.strip_prefix('=')).unwrap_or_default()
     }
 
+    fn is_blocked(&self) -> bool {
+        self.field("flags").contains('b')
+    }
+
     fn is_sentinel(&self) -> bool {
         let name = self.field("name");
         name.starts_with("sentinel-") && (name.ends_with("-cmd") || name.ends_with("-pubsub"))
@@ -40,7 +44,18 @@ pub fn describe(side: &mut Side, kind: &str) -> Result<Option<String>, ImportErr
     Ok(summary(clients))
 }
 
-/// Likewise for the subscribers of the replicas that can be asked.
+/// Whether a command of any application waits, or the side does not tell.
+pub fn may_be_waiting(side: &mut Side) -> Result<bool, ImportError> {
+    for address in side.primaries.keys().cloned().collect::<Vec<_>>() {
+        let Some(clients) = side.with_link(&address, |link| list(link, "normal"))? else { return Ok(true) };
+        if clients.iter().any(|client| client.is_blocked() && !client.is_sentinel()) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Like [`describe`], for the subscribers of the replicas that can be asked.
 pub fn describe_replica_subscribers(side: &Side) -> Option<String> {
     let mut clients = Vec::new();
     let replicas = side.map.nodes().filter(|address| !side.primaries.contains_key(*address));
@@ -103,7 +118,7 @@ impl SentinelLinks {
             // The server tells the age in whole seconds.
             let is_old =
                 since.elapsed() >= SENTINEL_LINK_AGE_MIN || client.field("age").parse::<u64>().is_ok_and(|age| age > 2);
-            if is_old && client.field("flags").contains('b') {
+            if is_old && client.is_blocked() {
                 // Its subscription goes too. Sentinel would replace that after a silence, and then not reconnect for a second.
                 let name = client.field("name").replace("-cmd", "-pubsub");
                 let subscribers = list(link, "pubsub")?.unwrap_or_default();

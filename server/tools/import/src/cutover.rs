@@ -22,6 +22,8 @@ pub fn run(mirror: &mut Mirror<'_>) -> Result<(), ImportError> {
     let can_pause = pause::is_possible(&mut mirror.pair.source)?;
     if can_pause {
         pause::check_sentinels(&mut mirror.pair.source)?;
+    } else if mirror.pair.job.is_unattended {
+        return Err(ImportError::CannotPause);
     }
     mirror.start_copying(true)?;
     if let Some(obstacle) = proof::way_back_obstacle(&mut mirror.pair)? {
@@ -30,7 +32,7 @@ pub fn run(mirror: &mut Mirror<'_>) -> Result<(), ImportError> {
     prepare(mirror, can_pause).map_err(refused)?;
     if !can_pause {
         finish(mirror, None).map_err(refused)?;
-        return switch::watch_source(mirror);
+        return switch::watch_source(mirror, false);
     }
     let mut pause = begin_pause(mirror).map_err(refused)?;
     if let Err(error) = finish(mirror, Some(&mut pause)) {

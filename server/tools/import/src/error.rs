@@ -113,7 +113,7 @@ pub enum ImportError {
          import can prevent that, or remove the server from the Sentinels"
     )]
     Sentinels(String),
-    #[error("the cutover is refused, and the source serves as before: {0}")]
+    #[error("the cutover is refused, and the source is not paused: {0}")]
     CutoverRefused(Box<ImportError>),
     #[error(
         "the last changes took longer than {0:?} to copy. Raise --pause-max, and stop the writers if the source cannot \
@@ -125,7 +125,7 @@ pub enum ImportError {
     #[error("the switch was not confirmed within {}. Raise --switch-max if it needs longer", duration::format(*.0))]
     SwitchTooLong(Duration),
     #[error(
-        "the target has restarted, failed over, been flushed or become unreachable during the switch, and may lack keys. \
+        "the target has restarted, failed over or become unreachable during the switch, and may lack keys. \
          The source has all of them, and takes writes again: point all clients at the source. A new import with --replace \
          discards what they have written to the target"
     )]
@@ -133,9 +133,9 @@ pub enum ImportError {
     #[error("the replica {0} has left the source, and Sentinel may have promoted it")]
     ReplicaGone(String),
     #[error(
-        "the cutover is not complete, and the source takes writes again: {0}. If all clients have switched, stay on the \
-         target. Otherwise point them at the source, and run the import again with --replace, which discards their writes \
-         to the target"
+        "the cutover is not complete, and the source takes writes again: {0}. The writes that waited have run there, so \
+         the target lacks the keys that are listed. If all clients have switched, repeat those writes on the target. \
+         Otherwise point them at the source, and run the import again with --replace, which discards their writes to the target"
     )]
     SwitchFailed(Box<ImportError>),
     #[error(
@@ -149,6 +149,13 @@ pub enum ImportError {
     LateWrites(WriteCalls),
     #[error("the switch is made, but it is unknown whether clients still write to the source: {0}")]
     Unwatched(Box<ImportError>),
+    #[error(
+        "the source refuses CLIENT PAUSE, so --yes cannot hold back its writers. Permit that command. Or leave out --yes, \
+         stop the writers at \"Ready\", and then send a line to standard input"
+    )]
+    CannotPause,
+    #[error("{0}. Keep --merge in any new import, since --replace alone deletes the target's other keys")]
+    InMerge(Box<ImportError>),
     #[error("keys that were not copied: {0}")]
     NotCopied(u64),
     #[error("keys that differ: {0}")]

@@ -79,11 +79,6 @@ pub fn command() -> Command {
 }
 
 impl ImportCommand {
-    /// Whether the target may have keys at the start.
-    pub fn accepts_keys(&self) -> bool {
-        self.replaces || self.merges
-    }
-
     pub fn of(options: &ArgMatches) -> ImportCommand {
         let mode = match ["check", "cutover", "follow", "verify"].map(|name| options.get_flag(name)) {
             [true, ..] => ImportMode::Check,

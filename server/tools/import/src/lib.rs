@@ -81,11 +81,15 @@ fn run(job: &ImportCommand, operator: &mut dyn Operator, report: &mut Report) ->
         return report.verdict();
     }
     let mut mirror = Mirror::new(Pair::open(job, operator)?, report);
-    match job.mode {
-        ImportMode::Check | ImportMode::Verify => mirror.verify()?,
-        ImportMode::Copy => mirror.copy()?,
-        ImportMode::Follow { verifies } => mirror.follow(verifies)?,
-        ImportMode::Cutover => cutover::run(&mut mirror)?,
+    let ran = match job.mode {
+        ImportMode::Check | ImportMode::Verify => mirror.verify(),
+        ImportMode::Copy => mirror.copy(),
+        ImportMode::Follow { verifies } => mirror.follow(verifies),
+        ImportMode::Cutover => cutover::run(&mut mirror),
+    };
+    match ran {
+        Ok(()) => report.verdict(),
+        Err(error) if job.merges && report.has_written => Err(ImportError::InMerge(Box::new(error))),
+        Err(error) => Err(error),
     }
-    report.verdict()
 }

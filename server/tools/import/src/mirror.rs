@@ -179,9 +179,7 @@ impl<'a> Mirror<'a> {
     /// Proves that a copy would work, and plans it. `compares` says that the target will also be read.
     pub fn start_copying(&mut self, compares: bool) -> Result<(), ImportError> {
         self.pair.check_distinct()?;
-        if let (keys @ 1.., false) = (self.pair.target.key_count(), self.pair.job.accepts_keys()) {
-            return Err(ImportError::NotEmpty(keys));
-        }
+        pair::check_empty(&self.pair.target, self.pair.job)?;
         self.pair.check_databases()?;
         proof::prove(&mut self.pair, compares)?;
         let job = self.pair.job;
@@ -269,7 +267,6 @@ impl<'a> Mirror<'a> {
         self.target_watch = None;
         self.pair.target.audit = None;
         self.pair.target.history.rewound.clear();
-        self.pair.target.history.flushes = 0;
     }
 
     /// Plans to copy all keys again.
@@ -288,7 +285,9 @@ impl<'a> Mirror<'a> {
         self.trend = BacklogTrend::new(self.pair.job.source_load_percent);
         self.shortfall = None;
         self.step_until(|mirror| !mirror.is_scanning() && (is_close(mirror) || mirror.shortfall.is_some()))?;
-        if let (Some(shortfall), false) = (self.shortfall, is_close(self)) {
+        if let Some(shortfall) = self.shortfall
+            && !is_close(self)
+        {
             // A pause has to copy the changes of about two steps.
             self.work_max = self.pair.job.pause_max / 2;
             if !is_close(self) {

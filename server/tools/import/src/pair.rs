@@ -103,6 +103,9 @@ impl<'a> Pair<'a> {
             caveats
                 .push("Sentinels watch the source. They keep naming it, so clients that ask them need a new setting");
         }
+        if source.room() < READ_BYTES_MAX && source.sum("evicted_keys") > 0 {
+            caveats.push("the source is full, so the buffers of the import's connections make it evict some keys");
+        }
         if !self.sample.has_sizes {
             caveats.push("the source refuses MEMORY USAGE, so even large values travel whole");
         }
@@ -179,6 +182,12 @@ pub fn check_interruptions(operator: &dyn Operator, stops_handled: u32) -> Resul
     if operator.interruptions().stops() > stops_handled { Err(ImportError::Stopped) } else { Ok(()) }
 }
 
+/// Fails if the target has keys, and no flag allows that.
+pub fn check_empty(target: &Side, job: &ImportCommand) -> Result<(), ImportError> {
+    let keys = target.key_count();
+    if keys == 0 || job.replaces || job.merges { Ok(()) } else { Err(ImportError::NotEmpty(keys)) }
+}
+
 /// Fails unless the import may write to the target. Without `--merge`, it also starts to look for other writers, and returns
 /// whether the target allows that.
 pub fn take_target(target: &mut Side, job: &ImportCommand) -> Result<bool, ImportError> {
@@ -186,9 +195,7 @@ pub fn take_target(target: &mut Side, job: &ImportCommand) -> Result<bool, Impor
     let mut periods = 0;
     loop {
         let is_audited = !job.merges && target.start_audit()?;
-        if let (keys @ 1.., false) = (target.key_count(), job.accepts_keys()) {
-            return Err(ImportError::NotEmpty(keys));
-        }
+        check_empty(target, job)?;
         if is_audited && job.replaces {
             std::thread::sleep(QUIET_PERIOD);
         }

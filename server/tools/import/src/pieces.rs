@@ -234,7 +234,8 @@ mod tests {
 
     #[test]
     fn long_elements_after_short_ones_stay_within_the_room() {
-        let (short, long) = (&[8; 2000][..], &[100_000; 100][..]);
+        let short = &[8; 2000][..];
+        let long = &[100_000; 100][..];
         for parts in [[short, long, short], [long, short, long], [short, short, &[20_000; 500]]] {
             assert!(read(&parts.concat()).1 <= 1_000_000);
         }

@@ -1,7 +1,7 @@
 //! The end of a cutover: the source stays paused while the clients switch, and is then watched for those that have not.
 //!
 //! ```text
-//! switch --line or signal--> close the clients, resume --a second--> name who still writes or subscribes
+//! switch --line or signal--> close the clients, resume --a moment--> name who still writes or subscribes
 //!    |
 //!    +-- a hangup, closed input, the time limit, or a change of either side: resume, and fail
 //! ```
@@ -18,6 +18,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The time that clients get to connect to the source again, before they are named.
 const RECONNECT_TIME: Duration = Duration::from_secs(1);
+
+/// Likewise if commands were waiting. Client libraries send them again after a backoff.
+const RETRY_TIME: Duration = Duration::from_secs(5);
 
 /// How long a side may be unavailable once the operator has confirmed the switch.
 const OUTAGE_MAX: Duration = Duration::from_secs(3);
@@ -36,22 +39,28 @@ pub fn run(mirror: &mut Mirror<'_>, mut pause: Pause) -> Result<(), ImportError>
     mirror.hand_over_target();
     mirror.pair.operator.notify(Event::Switch(mirror.report.pause.unwrap_or_default()));
     let switched = wait(mirror, &mut pause).and_then(|()| disconnect_clients(mirror, &mut pause));
-    if let Err(error) = pause.end().and(switched) {
-        let source = &mut mirror.pair.source;
-        if source.refresh().is_err_and(|error| error.is_temporary()) || !source.history.rewound.is_empty() {
-            return Err(ImportError::SourceGone);
-        }
-        let target = &mut mirror.pair.target;
-        if target.refresh().is_err_and(|error| error.is_temporary()) || target.history.has_lost_data() {
-            return Err(ImportError::TargetGone);
-        }
-        if matches!(error, ImportError::PauseLapsed) {
-            // The error stands without the names.
-            _ = name_written_keys(mirror, &KeyProblem::WriteInPause);
-        }
-        return Err(ImportError::SwitchFailed(Box::new(error)));
+    match pause.end().and(switched) {
+        Ok(have_waited) => watch_source(mirror, have_waited),
+        Err(error) => Err(explain_failure(mirror, error)),
     }
-    watch_source(mirror)
+}
+
+/// Finds out which side has all keys after the pause has ended too early, and names those that only the source has.
+fn explain_failure(mirror: &mut Mirror<'_>, error: ImportError) -> ImportError {
+    let is_gone =
+        |side: &mut Side| side.refresh().is_err_and(|error| error.is_temporary()) || !side.history.rewound.is_empty();
+    // The writes that have waited run now.
+    std::thread::sleep(POLL_INTERVAL);
+    if is_gone(&mut mirror.pair.source) {
+        return ImportError::SourceGone;
+    }
+    if is_gone(&mut mirror.pair.target) {
+        return ImportError::TargetGone;
+    }
+    let has_lapsed = matches!(error, ImportError::PauseLapsed);
+    // The error stands without the names.
+    _ = name_written_keys(mirror, if has_lapsed { &KeyProblem::WriteInPause } else { &KeyProblem::LateWrite });
+    ImportError::SwitchFailed(Box::new(error))
 }
 
 /// Returns when the operator has confirmed the switch, and both sides are still as they were compared.
@@ -73,7 +82,9 @@ fn wait(mirror: &mut Mirror<'_>, pause: &mut Pause) -> Result<(), ImportError> {
         }
         let checked = check_sides(mirror);
         let roles = &mirror.pair.source.roles;
-        if let (Some(replica), true) = (roles.unaccounted.difference(&unaccounted).next(), roles.has_sentinels) {
+        if roles.has_sentinels
+            && let Some(replica) = roles.unaccounted.difference(&unaccounted).next()
+        {
             return Err(ImportError::ReplicaGone(replica.clone()));
         }
         pause.check(&mirror.pair.source)?;
@@ -99,12 +110,17 @@ fn check_sides(mirror: &mut Mirror<'_>) -> Result<(), ImportError> {
     mirror.pair.target.refresh()?;
     // Clients may already use the target, so evictions fail the import only at its end.
     mirror.report.evicted = mirror.pair.target.history.evicted;
-    if mirror.pair.target.history.has_lost_data() { Err(ImportError::TargetGone) } else { Ok(()) }
+    if mirror.pair.target.history.flushes > 0 {
+        mirror.pair.warn("a client has flushed a database of the target during the switch");
+    }
+    if !mirror.pair.target.history.rewound.is_empty() { Err(ImportError::TargetGone) } else { Ok(()) }
 }
 
 /// Closes the connections of the source, so that the writes that wait never run, and subscribers look for the new address.
-fn disconnect_clients(mirror: &mut Mirror<'_>, pause: &mut Pause) -> Result<(), ImportError> {
+/// Returns whether any command may have been waiting.
+fn disconnect_clients(mirror: &mut Mirror<'_>, pause: &mut Pause) -> Result<bool, ImportError> {
     let pair = &mut mirror.pair;
+    let have_waited = patiently(|| clients::may_be_waiting(&mut pair.source))?;
     for (kind, name) in [("normal", "clients"), ("pubsub", "subscribers")] {
         if let Some(found) = patiently(|| clients::describe(&mut pair.source, kind))? {
             pair.warn(&format!("{name} of the source are disconnected: {found}"));
@@ -123,12 +139,13 @@ fn disconnect_clients(mirror: &mut Mirror<'_>, pause: &mut Pause) -> Result<(), 
         return Err(ImportError::PauseLapsed);
     }
     patiently(|| pair.source.start_audit())?;
-    pause.check(&pair.source)
+    pause.check(&pair.source)?;
+    Ok(have_waited)
 }
 
 /// Watches the source for a moment after the clients should have left. Fails if any still writes there.
-pub fn watch_source(mirror: &mut Mirror<'_>) -> Result<(), ImportError> {
-    std::thread::sleep(RECONNECT_TIME);
+pub fn watch_source(mirror: &mut Mirror<'_>, have_waited: bool) -> Result<(), ImportError> {
+    std::thread::sleep(if have_waited { RETRY_TIME } else { RECONNECT_TIME });
     let source = &mut mirror.pair.source;
     let unwatched = |error| ImportError::Unwatched(Box::new(error));
     let writes = patiently(|| source.refresh().and_then(|()| source.foreign_writes())).map_err(unwatched)?;

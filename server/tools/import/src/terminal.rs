@@ -90,8 +90,7 @@ impl Terminal<'_> {
                 format!("Ready. Press Enter to pause the writes of the source. Clients then have {limit} to switch.")
             }
             (true, true) => format!("Ready. Pausing the writes of the source. Clients then have {limit} to switch."),
-            (false, false) => "Ready. The source cannot be paused: stop its writers, then press Enter.".to_owned(),
-            (false, true) => "Ready. The source cannot be paused, so its writers must have stopped.".to_owned(),
+            (false, _) => "Ready. The source cannot be paused: stop its writers, then press Enter.".to_owned(),
         };
         self.print(json!({"event": "ready", "can_pause": can_pause}), &text);
     }

@@ -1,6 +1,6 @@
 //! A pause needs an operator or a flag, has a limit, and causes no failover.
 
-use super::{Importer, fill, replicate, run, user_url};
+use super::{Importer, fill, named, replicate, run, user_url};
 use larder_tests::digest::check_same_data;
 use larder_tests::{FaultProxy, Launch, Node, free_address, kill_with_test, program, programs, wait_until};
 use std::process::{Child, Command, Stdio};
@@ -36,7 +36,8 @@ fn a_hangup_closed_input_or_the_limit_ends_the_pause_and_the_waiting_writes_run(
             "close" => importer.close_input(),
             _ => {}
         }
-        importer.fails(expected);
+        let report = importer.fails(expected);
+        assert_eq!(named(&report, "different_keys"), [r#""waiting" it was written on the source after the pause"#]);
         assert!(!source.connection().receive().unwrap().is_error());
         source.check("EXISTS waiting", "1");
     }
@@ -52,6 +53,29 @@ fn a_script_gives_a_flag_and_confirms_with_a_signal() {
     importer.signal("TERM");
     importer.succeeds();
     assert_eq!(check_same_data(&[&source, &target]), 10);
+}
+
+#[test]
+fn the_flag_is_refused_for_a_source_that_cannot_be_paused() {
+    let (mut source, target) = (Node::start(), Node::start());
+    let url = user_url(&mut source, "~* +@all -client|pause");
+    Importer::start(url, target.address(), &format!("{CUTOVER} --yes")).fails("--yes cannot hold back its writers");
+}
+
+#[test]
+fn a_waiting_write_that_is_sent_again_after_a_backoff_is_named() {
+    let (mut source, target) = (Node::start(), Node::start());
+    let mut importer = Importer::between(&source, &target, CUTOVER);
+    importer.pause();
+    source.connection().send(&["SET", "order", "1"]).unwrap();
+    wait_until("the write waits", || source.connect().text("CLIENT LIST").contains("flags=b"));
+    importer.press_enter();
+    source.expect_closed();
+    let mut client = source.connect();
+    // The client's backoff, which is longer than the watch for a source without waiting writes.
+    target.connect().check("BLPOP nothing 1.5", "nil");
+    client.check("SET order 1", "OK");
+    importer.fails("clients still write to the source (SET: 1)");
 }
 
 #[test]

@@ -98,6 +98,8 @@ fn writers_and_subscribers_that_stay_behind_are_named() {
         let mut importer = Importer::between(&source, &target, "--cutover --pause-max 1m");
         importer.pause();
         assert_eq!(check_same_data(&[&source, &target]), 10);
+        source.connection().send(&["SET", "dropped", "1"]).unwrap();
+        wait_until("a write waits", || source.connect().text("CLIENT LIST").contains("flags=b"));
         importer.press_enter();
         subscriber.expect_closed();
         source.expect_closed();

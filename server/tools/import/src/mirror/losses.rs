@@ -9,6 +9,9 @@ use crate::side::{Slots, slots_of};
 use crate::watch::Watch;
 use crate::{ImportError, large};
 use std::collections::HashSet;
+use std::time::Duration;
+
+const COUNTER_DELAY: Duration = Duration::from_millis(50);
 
 /// A source that shrinks by this share of its keys through eviction has lost its data.
 const EVICTION_LOSS_DIVISOR: u64 = 10;
@@ -127,6 +130,11 @@ impl Mirror<'_> {
     /// must run before any key that was reported after the flush is copied.
     pub(super) fn follow_flushes(&mut self) -> Result<(), ImportError> {
         while let Some((address, count)) = self.flushes.first_key_value().map(|(node, count)| (node.clone(), *count)) {
+            // A node with several threads may send the message before it counts the command.
+            if count > self.pair.source.history.flushes {
+                std::thread::sleep(COUNTER_DELAY);
+                self.refresh()?;
+            }
             let source = &mut self.pair.source;
             // Without the command, the message has another reason, and any key may have changed.
             if count > source.history.flushes || !source.primaries.contains_key(&address) {
