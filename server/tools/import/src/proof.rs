@@ -153,7 +153,15 @@ fn prove_reads(side: &mut Side, sample: &Sample) -> Result<(), ImportError> {
             side.call_for(0, &name, &[time, &name])?;
             continue;
         }
-        side.call_for(0, &name, &[b"DUMP", &name])?;
+        // A server checks the permission when it queues a command. Running it would count as a miss. Closing the
+        // connection discards the transaction.
+        let mut link = side.nodes.endpoint.connect_to(side.map.owner(slot::of(&name).index())?)?;
+        let replies = link.io(|connection| connection.pipeline(&[&[&b"MULTI"[..]][..], &[b"DUMP", &name]]))?;
+        if let Reply::Error(reply) = &replies[1]
+            && (reply.starts_with(b"NOPERM ") || reply.starts_with(b"ERR "))
+        {
+            return Err(link.refused(&["DUMP"], reply).into());
+        }
         side.call_for(0, &name, &[time, &name])?;
     }
     Ok(())

@@ -139,7 +139,7 @@ fn large_values_travel_in_pieces() {
     assert!(!redis.call_words(&["EVAL", script, "0"]).is_error());
     run(&mut redis, &["PEXPIREAT list 4000000000000", "HPEXPIREAT hash 4000000000000 FIELDS 1 77", "CONFIG RESETSTAT"]);
     Importer::between(&redis, &larder, "--source-load 100").succeeds();
-    assert!(redis.info("cmdstat_dump").unwrap().starts_with("calls=1,"), "only the permission was tried");
+    assert_eq!(redis.info("cmdstat_dump"), None);
     larder.check("HPEXPIRETIME hash FIELDS 2 77 78", "[4000000000000, -1]");
     larder.check("PEXPIRETIME list", "4000000000000");
     let back = Node::redis_8(&[]);
