@@ -193,7 +193,9 @@ impl PausedNodes {
 
 impl Drop for PausedNodes {
     fn drop(&mut self) {
-        // The pause also ends by itself.
-        _ = self.on_each(|link| Ok(link.call(&["CLIENT", "UNPAUSE"]).map(drop)?));
+        // The pause also ends by itself. The writes that wait run then, and the import must still be there to name them.
+        if self.on_each(|link| Ok(link.call(&["CLIENT", "UNPAUSE"]).map(drop)?)).is_err() {
+            std::thread::sleep(self.time);
+        }
     }
 }

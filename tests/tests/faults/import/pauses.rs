@@ -79,6 +79,17 @@ fn a_waiting_write_that_is_sent_again_after_a_backoff_is_named() {
 }
 
 #[test]
+fn a_pause_that_cannot_be_lifted_is_waited_out() {
+    let (mut source, target) = (Node::start(), Node::start());
+    let mut importer =
+        Importer::start(user_url(&mut source, "~* +@all -client|kill -client|unpause"), target.address(), CUTOVER);
+    importer.pause();
+    source.connection().send(&["SET", "order", "1"]).unwrap();
+    importer.press_enter();
+    importer.fails("clients still write to the source (SET: 1)");
+}
+
+#[test]
 fn a_hangup_ends_an_import_unless_it_runs_under_nohup() {
     let (mut source, mut target) = (Node::start(), Node::start());
     let mut importer = Importer::between(&source, &target, "--follow");

@@ -239,9 +239,11 @@ impl Trial {
                 target.int(&format!("DEL {key}"));
             }
         }
+        // A side that cannot be reached during the first checks is an error at once.
+        let has_begun = self.phase > Phase::Copying || target.int("DBSIZE") > 0;
         match difference(&mut self.source.current(), &mut self.target.current()) {
             Some(difference) if has_succeeded => Err(format!("the exit status is 0, but {difference}")),
-            _ => ensure(has_succeeded || self.fault != Fault::Link, "a lost link has ended the import"),
+            _ => ensure(has_succeeded || self.fault != Fault::Link || !has_begun, "a lost link has ended the import"),
         }
     }
 }
