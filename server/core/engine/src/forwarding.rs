@@ -289,6 +289,7 @@ impl Forwarding {
         }
         for forwarded in &mut self.pending {
             forwarded.collect_replies(now_ms);
+            forwarded.drop_ended_shards(view);
             forwarded.restart_if_outdated(view);
             let must_send = forwarded.continue_steps(view, client, now_ms, &mut self.outgoing);
             forwarded.continue_cancelling();

@@ -98,7 +98,11 @@ impl ForwardPlan {
                 of_shards(&view.serving_and_importing_shards())
             }
             ForwardPlan::All { .. } => of_shards(&view.serving_shards()),
-            ForwardPlan::Wait { shards, .. } => of_shards(&shards.asked),
+            ForwardPlan::Wait { shards, .. } => {
+                // If they have all ended, any shard may have the written keys.
+                let has_shard = shards.asked.iter().any(|shard| view.topology.shard(*shard).is_some());
+                if has_shard { of_shards(&shards.asked) } else { of_shards(&view.serving_shards()) }
+            }
             ForwardPlan::Nodes { nodes, .. } | ForwardPlan::Announce { nodes, .. } => {
                 nodes.iter().copied().map(PartTarget::Node).collect()
             }

@@ -127,6 +127,8 @@ pub struct ForwardedRequest {
     pub is_flush: bool,
     /// Whether slots were moving when it was split.
     has_seen_moves: bool,
+    /// Whether a part has been dropped since then, because its shard has ended.
+    has_dropped_part: bool,
     /// The expected epoch, and the epochs in the results.
     epoch: u64,
     epochs: Vec<u64>,
@@ -186,6 +188,7 @@ impl ForwardedRequest {
             needs_one_epoch,
             is_flush: false,
             has_seen_moves: false,
+            has_dropped_part: false,
             epoch,
             epochs,
             earlier,
@@ -248,6 +251,7 @@ impl ForwardedRequest {
         self.parts = parts;
         self.epoch = view.topology.epoch();
         self.has_seen_moves = !view.topology.moves().is_empty();
+        self.has_dropped_part = false;
         Ok(())
     }
 
@@ -656,10 +660,26 @@ impl ForwardedRequest {
         }
     }
 
+    /// Drops the unsent parts of shards that have ended. Their slots belong to other shards now.
+    #[inline]
+    pub(super) fn drop_ended_shards(&mut self, view: &ClusterView) {
+        let ForwardedParts::Many(parts) = &mut self.parts else { return };
+        let count = parts.len();
+        parts.retain(|part| match (&part.target, &part.state) {
+            (PartTarget::Shard(shard), PartState::Due(_)) => view.topology.shard(*shard).is_some(),
+            _ => true,
+        });
+        self.has_dropped_part |= parts.len() < count;
+    }
+
     /// Repeats the command if all shards have replied, but it may have missed keys that have moved between them.
     pub fn restart_if_outdated(&mut self, view: &ClusterView) {
         let is_good = |part: &ForwardedPart| matches!(&part.state, PartState::Done(reply) if !reply.starts_with(b"-"));
-        let is_outdated = if self.is_flush {
+        // `WAIT` is not repeated for a dropped part: the new owners' quorums have confirmed the keys.
+        let may_repeat = self.is_repeatable && self.cancel_reply.is_none();
+        let is_outdated = if self.has_dropped_part && (may_repeat || self.parts.is_empty()) {
+            true
+        } else if self.is_flush {
             self.earlier.is_empty() && (self.has_seen_moves || self.epoch != view.topology.epoch())
         } else {
             self.needs_one_epoch && self.epochs.iter().any(|epoch| *epoch != self.epoch)
@@ -669,7 +689,10 @@ impl ForwardedRequest {
         }
         self.epochs.clear();
         for part in std::mem::take(&mut self.parts).into_vec() {
-            if let PartState::Done(reply) = part.state {
+            // What a write has done still counts, while a read starts anew.
+            if let PartState::Done(reply) = part.state
+                && (self.is_flush || self.needs_one_epoch)
+            {
                 self.earlier.push(reply);
             }
         }

@@ -4,6 +4,7 @@
 mod blocking;
 mod databases;
 mod delivery;
+mod ended_shards;
 mod fan_out;
 mod hot_reads;
 mod leases;
