@@ -65,6 +65,9 @@ impl CheckReport {
         for result in [pair.check_distinct(), is_empty, pair.check_databases(), proof::prove(pair, true), may_pause] {
             self.problems.extend(result.err().map(|error| error.to_string()));
         }
+        if self.can_pause {
+            self.notes.extend(pause::kill_warning(&mut pair.source)?);
+        }
         self.notes.extend(proof::way_back_obstacle(pair)?);
         self.notes.extend(pair.caveats());
         Ok(())

@@ -44,17 +44,6 @@ pub fn describe(side: &mut Side, kind: &str) -> Result<Option<String>, ImportErr
     Ok(summary(clients))
 }
 
-/// Whether a command of any application waits, or the side does not tell.
-pub fn may_be_waiting(side: &mut Side) -> Result<bool, ImportError> {
-    for address in side.primaries.keys().cloned().collect::<Vec<_>>() {
-        let Some(clients) = side.with_link(&address, |link| list(link, "normal"))? else { return Ok(true) };
-        if clients.iter().any(|client| client.is_blocked() && !client.is_sentinel()) {
-            return Ok(true);
-        }
-    }
-    Ok(false)
-}
-
 /// Like [`describe`], for the subscribers of the replicas that can be asked.
 pub fn describe_replica_subscribers(side: &Side) -> Option<String> {
     let mut clients = Vec::new();
@@ -94,11 +83,14 @@ pub fn has_sentinels(side: &mut Side) -> Result<bool, ImportError> {
     Ok(subscribers.unwrap_or_default().iter().any(Client::is_sentinel))
 }
 
-/// Whether [`SentinelLinks::release`] is permitted. No client has the ID that it tries.
+/// Whether `CLIENT KILL` is permitted. No client has the ID that it tries.
+pub fn can_close(side: &mut Side) -> Result<bool, ImportError> {
+    Ok(side.ask(&["CLIENT", "KILL", "ID", &i64::MAX.to_string()])?.is_some())
+}
+
+/// Whether [`SentinelLinks::release`] is permitted.
 pub fn can_release_sentinels(side: &mut Side) -> Result<bool, ImportError> {
-    let unused = i64::MAX.to_string();
-    Ok(side.ask(&["CLIENT", "LIST", "TYPE", "pubsub"])?.is_some()
-        && side.ask(&["CLIENT", "KILL", "ID", &unused])?.is_some())
+    Ok(side.ask(&["CLIENT", "LIST", "TYPE", "pubsub"])?.is_some() && can_close(side)?)
 }
 
 /// The connections of Sentinels to a paused server, by their IDs, with the time at which each was first seen.

@@ -22,6 +22,9 @@ pub fn run(mirror: &mut Mirror<'_>) -> Result<(), ImportError> {
     let can_pause = pause::is_possible(&mut mirror.pair.source)?;
     if can_pause {
         pause::check_sentinels(&mut mirror.pair.source)?;
+        if let Some(warning) = pause::kill_warning(&mut mirror.pair.source)? {
+            mirror.pair.warn(&warning);
+        }
     } else if mirror.pair.job.is_unattended {
         return Err(ImportError::CannotPause);
     }
@@ -32,7 +35,7 @@ pub fn run(mirror: &mut Mirror<'_>) -> Result<(), ImportError> {
     prepare(mirror, can_pause).map_err(refused)?;
     if !can_pause {
         finish(mirror, None).map_err(refused)?;
-        return switch::watch_source(mirror, false);
+        return switch::watch_source(mirror);
     }
     let mut pause = begin_pause(mirror).map_err(refused)?;
     if let Err(error) = finish(mirror, Some(&mut pause)) {

@@ -133,18 +133,20 @@ pub enum ImportError {
     #[error("the replica {0} has left the source, and Sentinel may have promoted it")]
     ReplicaGone(String),
     #[error(
-        "the cutover is not complete, and the source takes writes again: {0}. The writes that waited have run there, so \
-         the target lacks the keys that are listed. If all clients have switched, repeat those writes on the target. \
-         Otherwise point them at the source, and run the import again with --replace, which discards their writes to the target"
+        "the cutover is not complete, and the source takes writes again: {cause}. The target lacks any write that has run \
+         there since the pause{}. If all clients have switched, repeat those writes on the target. Otherwise point them at \
+         the source, and run the import again with --replace, which discards their writes to the target",
+        if writes.is_empty() { String::new() } else { format!(" ({writes})") }
     )]
-    SwitchFailed(Box<ImportError>),
+    SwitchFailed { cause: Box<ImportError>, writes: WriteCalls },
     #[error(
         "the source has restarted, failed over or become unreachable during the switch. The target was equal to it, and \
          may have the only copy now. If the source has lost data, point all clients at the target, and do not use --replace"
     )]
     SourceGone,
     #[error(
-        "clients still write to the source ({0}), and the target does not get those commands. Point them at the target"
+        "clients still write to the source ({0}), and the target does not get those commands. Point them at the target, \
+         and repeat those writes there"
     )]
     LateWrites(WriteCalls),
     #[error("the switch is made, but it is unknown whether clients still write to the source: {0}")]
@@ -154,7 +156,10 @@ pub enum ImportError {
          stop the writers at \"Ready\", and then send a line to standard input"
     )]
     CannotPause,
-    #[error("{0}. Keep --merge in any new import, since --replace alone deletes the target's other keys")]
+    #[error(
+        "{0}. Keep --merge in any new import, since --replace alone deletes the target's other keys. With --merge, keys \
+         that the source has deleted meanwhile, or that clients have added to the target, stay until you delete them"
+    )]
     InMerge(Box<ImportError>),
     #[error("keys that were not copied: {0}")]
     NotCopied(u64),

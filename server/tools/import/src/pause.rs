@@ -41,6 +41,13 @@ pub fn is_possible(source: &mut Side) -> Result<bool, ImportError> {
     }
 }
 
+/// A warning if the writes that wait for a pause cannot be dropped at its end.
+pub fn kill_warning(source: &mut Side) -> Result<Option<String>, ImportError> {
+    let warning =
+        "the source refuses CLIENT KILL, so writes that wait for the pause will run there, and fail the cutover";
+    Ok(if clients::can_close(source)? { None } else { Some(warning.to_owned()) })
+}
+
 /// Fails if a pause would make Sentinels fail over.
 pub fn check_sentinels(source: &mut Side) -> Result<(), ImportError> {
     source.roles.has_sentinels |= clients::has_sentinels(source)?;

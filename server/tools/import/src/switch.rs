@@ -16,11 +16,8 @@ use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The time that clients get to connect to the source again, before they are named.
-const RECONNECT_TIME: Duration = Duration::from_secs(1);
-
-/// Likewise if commands were waiting. Client libraries send them again after a backoff.
-const RETRY_TIME: Duration = Duration::from_secs(5);
+/// How long the source is watched after the switch. Client libraries send a failed command again after a backoff.
+const WATCH_TIME: Duration = Duration::from_secs(5);
 
 /// How long a side may be unavailable once the operator has confirmed the switch.
 const OUTAGE_MAX: Duration = Duration::from_secs(3);
@@ -40,7 +37,7 @@ pub fn run(mirror: &mut Mirror<'_>, mut pause: Pause) -> Result<(), ImportError>
     mirror.pair.operator.notify(Event::Switch(mirror.report.pause.unwrap_or_default()));
     let switched = wait(mirror, &mut pause).and_then(|()| disconnect_clients(mirror, &mut pause));
     match pause.end().and(switched) {
-        Ok(have_waited) => watch_source(mirror, have_waited),
+        Ok(()) => watch_source(mirror),
         Err(error) => Err(explain_failure(mirror, error)),
     }
 }
@@ -60,7 +57,8 @@ fn explain_failure(mirror: &mut Mirror<'_>, error: ImportError) -> ImportError {
     let has_lapsed = matches!(error, ImportError::PauseLapsed);
     // The error stands without the names.
     _ = name_written_keys(mirror, if has_lapsed { &KeyProblem::WriteInPause } else { &KeyProblem::LateWrite });
-    ImportError::SwitchFailed(Box::new(error))
+    let writes = mirror.pair.source.foreign_writes().unwrap_or_default();
+    ImportError::SwitchFailed { cause: Box::new(error), writes }
 }
 
 /// Returns when the operator has confirmed the switch, and both sides are still as they were compared.
@@ -117,18 +115,22 @@ fn check_sides(mirror: &mut Mirror<'_>) -> Result<(), ImportError> {
 }
 
 /// Closes the connections of the source, so that the writes that wait never run, and subscribers look for the new address.
-/// Returns whether any command may have been waiting.
-fn disconnect_clients(mirror: &mut Mirror<'_>, pause: &mut Pause) -> Result<bool, ImportError> {
+fn disconnect_clients(mirror: &mut Mirror<'_>, pause: &mut Pause) -> Result<(), ImportError> {
     let pair = &mut mirror.pair;
-    let have_waited = patiently(|| clients::may_be_waiting(&mut pair.source))?;
+    let mut warnings = Vec::new();
     for (kind, name) in [("normal", "clients"), ("pubsub", "subscribers")] {
         if let Some(found) = patiently(|| clients::describe(&mut pair.source, kind))? {
-            pair.warn(&format!("{name} of the source are disconnected: {found}"));
+            warnings.push(format!("{name} of the source are disconnected: {found}"));
         }
     }
     match patiently(|| clients::close_all(&mut pair.source)) {
-        Err(error @ ImportError::Refused { .. }) => pair.warn(&format!("{error}. Writes that waited may run there")),
+        Err(error @ ImportError::Refused { .. }) => {
+            warnings = vec![format!("{error}. Writes that waited may run there")]
+        }
         closed => closed?,
+    }
+    for warning in &warnings {
+        pair.warn(warning);
     }
     // The connections for the changes were closed too.
     if mirror.source_watch.take().is_some() {
@@ -139,13 +141,12 @@ fn disconnect_clients(mirror: &mut Mirror<'_>, pause: &mut Pause) -> Result<bool
         return Err(ImportError::PauseLapsed);
     }
     patiently(|| pair.source.start_audit())?;
-    pause.check(&pair.source)?;
-    Ok(have_waited)
+    pause.check(&pair.source)
 }
 
 /// Watches the source for a moment after the clients should have left. Fails if any still writes there.
-pub fn watch_source(mirror: &mut Mirror<'_>, have_waited: bool) -> Result<(), ImportError> {
-    std::thread::sleep(if have_waited { RETRY_TIME } else { RECONNECT_TIME });
+pub fn watch_source(mirror: &mut Mirror<'_>) -> Result<(), ImportError> {
+    std::thread::sleep(WATCH_TIME);
     let source = &mut mirror.pair.source;
     let unwatched = |error| ImportError::Unwatched(Box::new(error));
     let writes = patiently(|| source.refresh().and_then(|()| source.foreign_writes())).map_err(unwatched)?;

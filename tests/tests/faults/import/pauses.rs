@@ -72,10 +72,52 @@ fn a_waiting_write_that_is_sent_again_after_a_backoff_is_named() {
     importer.press_enter();
     source.expect_closed();
     let mut client = source.connect();
-    // The client's backoff, which is longer than the watch for a source without waiting writes.
+    // The client's backoff.
     target.connect().check("BLPOP nothing 1.5", "nil");
     client.check("SET order 1", "OK");
     importer.fails("clients still write to the source (SET: 1)");
+}
+
+#[test]
+fn a_write_that_timed_out_in_the_pause_and_is_sent_again_is_named() {
+    let (source, target) = (Node::start(), Node::start());
+    let mut importer = Importer::between(&source, &target, CUTOVER);
+    importer.pause();
+    let has_waiting_write = || source.connect().text("CLIENT LIST").contains("flags=b");
+    let mut impatient = source.connect();
+    impatient.connection().send(&["SET", "order", "1"]).unwrap();
+    wait_until("the write waits", has_waiting_write);
+    drop(impatient);
+    wait_until("the source has dropped the write", || !has_waiting_write());
+    importer.press_enter();
+    // The client's backoff.
+    target.connect().check("BLPOP nothing 2", "nil");
+    source.connect().check("SET order 1", "OK");
+    importer.fails("clients still write to the source (SET: 1)");
+}
+
+#[test]
+fn a_failed_switch_names_the_commands_that_have_run_and_what_a_merge_leaves() {
+    let (mut source, target) = (Node::start(), Node::start());
+    fill(&mut source, 10);
+    let mut importer = Importer::between(&source, &target, &format!("{CUTOVER} --merge"));
+    importer.pause();
+    source.connection().send(&["FLUSHDB"]).unwrap();
+    wait_until("the flush waits", || source.connect().text("CLIENT LIST").contains("flags=b"));
+    importer.signal("HUP");
+    let report = importer.fails("since the pause (FLUSHDB: 1)");
+    assert!(report["error"].as_str().unwrap().contains("stay until you delete them"), "{report}");
+}
+
+#[test]
+fn a_missing_permission_to_disconnect_clients_is_named_before_the_pause() {
+    let (mut source, target) = (Node::start(), Node::start());
+    let url = user_url(&mut source, "~* +@all -client|kill");
+    let checked = Importer::start(&url, target.address(), "--check").expect("checked");
+    assert!(checked["notes"].to_string().contains("refuses CLIENT KILL"), "{checked}");
+    let mut importer = Importer::start(&url, target.address(), CUTOVER);
+    importer.expect("ready");
+    importer.check_warning("refuses CLIENT KILL");
 }
 
 #[test]
