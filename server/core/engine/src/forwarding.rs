@@ -403,8 +403,7 @@ impl Forwarding {
         waited: impl FnOnce(&[u8], u64),
     ) -> Option<(usize, ForwardOutcome)> {
         let forwarded = self.pending.front_mut()?;
-        let shards = if forwarded.counts_shards() { view.serving_shards().len() } else { 0 };
-        let outcome = forwarded.take_outcome(shards)?;
+        let outcome = forwarded.take_outcome(view)?;
         self.bytes -= forwarded.bytes();
         if forwarded.write.is_some() || forwarded.cancel_reply.is_some() {
             self.writes -= usize::from(forwarded.write.is_some());

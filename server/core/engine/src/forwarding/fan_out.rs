@@ -1,9 +1,13 @@
 //! Merges the replies of a command that runs on several nodes, as a cluster-aware client would.
 
+use crate::peer_reply::encode_request;
 use crate::row::ReplyMerge;
 use larder_base::number::{parse_i64, push_integer};
+use larder_cluster::id::ShardId;
+use larder_request::words::OwnedWords;
 use larder_wire::resp::{Limits, Scan};
 use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
 
 /// The reply of a node, and the indexes of its keys among the command's keys.
 pub struct NodeReply<'a> {
@@ -120,42 +124,62 @@ fn head(len: usize) -> Vec<u8> {
     reply
 }
 
-/// The cursor of a `SCAN` over all shards. The lower bits are the index of the shard, in the order of shard numbers. It
+/// The cursor of a `SCAN` over all shards. The lower bits are the number of the shard, less one. That
 /// has as few octal digits as possible, each with a bit that says whether another follows. The node's own cursor is above.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClusterCursor {
-    pub shard: usize,
+    pub shard: ShardId,
     pub inner: u64,
 }
 
-/// The most octal digits of a shard's index.
-const SHARD_DIGITS_MAX: u32 = 4;
+/// The most octal digits of a shard's number.
+const SHARD_DIGITS_MAX: u32 = 8;
 
 impl ClusterCursor {
     pub fn parse(word: &[u8]) -> Option<ClusterCursor> {
-        let mut cursor = ClusterCursor { shard: 0, inner: larder_base::number::parse_cursor(word)? };
+        let mut inner = larder_base::number::parse_cursor(word)?;
+        let mut shard = 0;
         for _ in 0..SHARD_DIGITS_MAX {
-            let digit = cursor.inner as usize % 16;
-            cursor = ClusterCursor { shard: cursor.shard * 8 + digit % 8, inner: cursor.inner / 16 };
+            let digit = (inner % 16) as u32;
+            shard = shard * 8 + digit % 8;
+            inner /= 16;
             if digit < 8 {
                 break;
             }
         }
-        Some(cursor)
+        Some(ClusterCursor { shard: ShardId(shard + 1), inner })
+    }
+
+    /// Starts over if its shard has no slots any more, since any other shard may have its keys.
+    pub fn among(self, shards: &[ShardId]) -> Option<ClusterCursor> {
+        if shards.contains(&self.shard) {
+            Some(self)
+        } else {
+            Some(ClusterCursor { shard: *shards.first()?, inner: 0 })
+        }
+    }
+
+    /// The request for its shard: the client's words, with the node's own cursor.
+    pub(super) fn request(self, words: &OwnedWords) -> Arc<[u8]> {
+        let inner = self.inner.to_string();
+        let mut words: Vec<&[u8]> = words.words().iter().collect();
+        words[1] = inner.as_bytes();
+        encode_request(words.iter().copied())
     }
 
     pub fn number(self) -> u64 {
-        let mut number = self.inner << 4 | (self.shard % 8) as u64;
-        let mut rest = self.shard / 8;
+        let shard = u64::from(self.shard.0 - 1);
+        let mut number = self.inner << 4 | (shard % 8);
+        let mut rest = shard / 8;
         while rest > 0 {
-            number = number << 4 | (8 + rest % 8) as u64;
+            number = number << 4 | (8 + rest % 8);
             rest /= 8;
         }
         number
     }
 
-    /// Replaces the cursor in a node's reply, so that it continues over all shards.
-    pub fn advance(self, reply: &[u8], shards: usize) -> Vec<u8> {
+    /// Replaces the cursor in a node's reply, so that it continues over all `shards`, which are in ascending order.
+    pub fn advance(self, reply: &[u8], shards: &[ShardId]) -> Vec<u8> {
         if reply.starts_with(b"-") {
             return reply.to_vec();
         }
@@ -165,7 +189,9 @@ impl ClusterCursor {
             let digits = cursor.strip_suffix(b"\r\n")?;
             let digits = &digits[digits.iter().rposition(|&byte| byte == b'\n')? + 1..];
             let next = match larder_base::number::parse_cursor(digits)? {
-                0 if self.shard + 1 < shards => ClusterCursor { shard: self.shard + 1, inner: 0 }.number(),
+                0 if let Some(&shard) = shards.iter().find(|shard| **shard > self.shard) => {
+                    ClusterCursor { shard, inner: 0 }.number()
+                }
                 0 => 0,
                 inner => ClusterCursor { inner, ..self }.number(),
             };
@@ -232,9 +258,10 @@ mod tests {
     #[test]
     fn a_cursor_visits_all_shards() {
         let first = ClusterCursor::parse(b"0").unwrap();
-        assert_eq!(first, ClusterCursor { shard: 0, inner: 0 });
-        let shown = |cursor: ClusterCursor, reply: &str, shards| {
-            String::from_utf8(cursor.advance(reply.replace(' ', "\r\n").as_bytes(), shards))
+        assert_eq!(first, ClusterCursor { shard: ShardId(1), inner: 0 });
+        let shown = |cursor: ClusterCursor, reply: &str, count| {
+            let shards: Vec<ShardId> = (1..=count).map(ShardId).collect();
+            String::from_utf8(cursor.advance(reply.replace(' ', "\r\n").as_bytes(), &shards))
                 .unwrap()
                 .replace("\r\n", " ")
         };
@@ -242,11 +269,11 @@ mod tests {
         let second = 1;
         assert_eq!(shown(first, "*2 $1 0 *1 $1 a ", 2), format!("*2 $1 {second} *1 $1 a "));
         let cursor = ClusterCursor::parse(second.to_string().as_bytes()).unwrap();
-        assert_eq!(cursor, ClusterCursor { shard: 1, inner: 0 });
+        assert_eq!(cursor, ClusterCursor { shard: ShardId(2), inner: 0 });
         assert_eq!(shown(cursor, "*2 $1 0 *0 ", 2), "*2 $1 0 *0 ");
         assert_eq!(shown(cursor, "-ERR x ", 2), "-ERR x ");
         assert_eq!(ClusterCursor::parse(b"x"), None);
-        for cursor in (0..4096).map(|shard| ClusterCursor { shard, inner: i32::MAX as u64 }) {
+        for cursor in (1..=32_768).map(|number| ClusterCursor { shard: ShardId(number), inner: i32::MAX as u64 }) {
             assert!(cursor.number() < 1 << 53);
             assert_eq!(ClusterCursor::parse(cursor.number().to_string().as_bytes()), Some(cursor));
         }

@@ -29,8 +29,8 @@ pub enum ForwardPlan {
     /// Send a request to these nodes once, and hold the reply of a command that runs here until they have answered. A node
     /// that fails or is late is left out.
     Announce { nodes: Vec<Id>, request: Arc<[u8]> },
-    /// Send the request to one shard. The cursor has its index.
-    Scan { request: Arc<[u8]>, cursor: ClusterCursor },
+    /// Send the request to one shard. The cursor names it, and has the node's own cursor.
+    Scan { words: Box<OwnedWords>, cursor: ClusterCursor },
     /// Send requests that depend on the replies to earlier ones.
     Steps(Box<StepRun>),
 }
@@ -74,9 +74,8 @@ impl ForwardPlan {
             | ForwardPlan::All { request, .. }
             | ForwardPlan::Wait { request, .. }
             | ForwardPlan::Nodes { request, .. }
-            | ForwardPlan::Announce { request, .. }
-            | ForwardPlan::Scan { request, .. } => request.len(),
-            ForwardPlan::Keys { words, .. } => words.words().byte_len(),
+            | ForwardPlan::Announce { request, .. } => request.len(),
+            ForwardPlan::Keys { words, .. } | ForwardPlan::Scan { words, .. } => words.words().byte_len(),
             ForwardPlan::Steps(run) => run.steps.byte_len(),
         }
     }
@@ -106,7 +105,10 @@ impl ForwardPlan {
             ForwardPlan::Nodes { nodes, .. } | ForwardPlan::Announce { nodes, .. } => {
                 nodes.iter().copied().map(PartTarget::Node).collect()
             }
-            ForwardPlan::Scan { cursor, .. } => of_shards(view.serving_shards().get(cursor.shard).copied().as_slice()),
+            ForwardPlan::Scan { cursor, .. } => {
+                *cursor = cursor.among(&view.serving_shards()).ok_or(ErrorReply::SlotUnserved)?;
+                of_shards(&[cursor.shard])
+            }
             ForwardPlan::Steps(run) => {
                 run.requests = run.steps.begin(view)?;
                 (0..run.requests.len()).map(PartTarget::Step).collect()
@@ -181,10 +183,10 @@ impl ForwardPlan {
                 ForwardPlan::All { request, .. }
                 | ForwardPlan::Wait { request, .. }
                 | ForwardPlan::Nodes { request, .. }
-                | ForwardPlan::Announce { request, .. }
-                | ForwardPlan::Scan { request, .. },
+                | ForwardPlan::Announce { request, .. },
                 _,
             ) => (request.clone(), 1),
+            (ForwardPlan::Scan { words, cursor }, _) => (cursor.request(words), 1),
             (ForwardPlan::Keys { words, first, end, step, .. }, PartTarget::Keys(keys)) => {
                 let words = words.words();
                 let mut chosen: Vec<&[u8]> = (0..*first).map(|at| words.get(at)).collect();

@@ -717,13 +717,8 @@ impl ForwardedRequest {
         self.parts.iter().any(|part| matches!(part.state, PartState::Sent(_)))
     }
 
-    /// Whether the reply depends on the number of shards.
-    pub fn counts_shards(&self) -> bool {
-        matches!(self.plan, ForwardPlan::Scan { .. })
-    }
-
-    /// Takes the result, once all parts are done. `shards` is the number of shards.
-    pub fn take_outcome(&mut self, shards: usize) -> Option<ForwardOutcome> {
+    /// Takes the result, once all parts are done.
+    pub fn take_outcome(&mut self, view: &ClusterView) -> Option<ForwardOutcome> {
         if self.is_lost {
             return Some(ForwardOutcome::Lost);
         }
@@ -755,7 +750,7 @@ impl ForwardedRequest {
             ForwardPlan::Keys { gather, .. } | ForwardPlan::All { gather, .. } | ForwardPlan::Nodes { gather, .. } => {
                 gather.merge(&replies)
             }
-            ForwardPlan::Scan { cursor, .. } => cursor.advance(first.reply, shards),
+            ForwardPlan::Scan { cursor, .. } => cursor.advance(first.reply, &view.serving_shards()),
         }))
     }
 }

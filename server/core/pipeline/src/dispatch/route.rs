@@ -22,6 +22,7 @@ use larder_engine::session::{Pending, ReplyMode, Session, SessionKind};
 use larder_operations::transactions::reset;
 use larder_request::error_reply::ErrorReply;
 use larder_request::reply::Reply;
+use larder_request::words::OwnedWords;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -435,10 +436,7 @@ impl Call<'_> {
             FanOut::AllShards(gather) => ForwardPlan::All { request, gather },
             FanOut::Scan => {
                 let Some(cursor) = ClusterCursor::parse(self.words.get(1)) else { return Ok(CommandRoute::Local) };
-                let inner = cursor.inner.to_string();
-                let mut words: Vec<&[u8]> = self.words.iter().collect();
-                words[1] = inner.as_bytes();
-                ForwardPlan::Scan { request: encode_request(words.iter().copied()), cursor }
+                ForwardPlan::Scan { words: Box::new(OwnedWords::of(self.words.iter())), cursor }
             }
             _ => return Ok(CommandRoute::Local),
         };

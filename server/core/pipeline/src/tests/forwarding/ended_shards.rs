@@ -123,6 +123,32 @@ fn a_wait_for_writes_to_that_shard_asks_those_that_have_them_now() {
 }
 
 #[test]
+fn a_scan_stays_with_its_shard_when_an_earlier_one_ends() {
+    let mut client = client_with(Routing::Forward);
+    answer(&check_forwarded(&mut client, "SCAN 1", &[(3, "SCAN 0")])[0], "*2 $1 7 *0");
+    assert_eq!(done(&mut client, 0).as_deref(), Some("*2 $3 113 *0"));
+    let slots = SlotRanges::checked(&[(0, 8191)]).unwrap();
+    client.change(&[
+        TopologyChange::ReleaseSlots { slots: slots.clone() },
+        TopologyChange::Assign { shard: ShardId(2), slots },
+        TopologyChange::EndShard { shard: ShardId(1) },
+    ]);
+    answer(&check_forwarded(&mut client, "SCAN 113", &[(3, "SCAN 7")])[0], "*2 $1 0 *0");
+    assert_eq!(done(&mut client, 0).as_deref(), Some("*2 $1 0 *0"));
+    check_forwarded(&mut client, "SCAN 0", &[(3, "SCAN 0")]);
+}
+
+#[test]
+fn a_scan_starts_over_when_its_own_shard_ends() {
+    let mut client = client_with(Routing::Forward);
+    refuse(&check_forwarded(&mut client, "SCAN 113 COUNT 5", &[(3, "SCAN 7 COUNT 5")])[0], REFUSAL);
+    end_second_shard(&client);
+    answer(&check_sent_to_first(&mut client, 0, "SCAN 0 COUNT 5"), "*2 $1 7 *0");
+    assert_eq!(done(&mut client, 0).as_deref(), Some("*2 $3 112 *0"));
+    check_forwarded(&mut client, "SCAN 113", &[(1, "SCAN 0")]);
+}
+
+#[test]
 fn a_wait_does_not_ask_the_others_twice() {
     let mut client = client_with(Routing::Forward);
     let sent = check_forwarded(&mut client, "WAIT 1 0", &[(1, "WAIT 1 0"), (3, "WAIT 1 0")]);
