@@ -7,6 +7,10 @@ use larder_tls::error::TlsConfigError;
 use larder_wire::connection;
 use std::time::Duration;
 
+/// What to do about writes that only the source has, once clients use the target.
+const REPAIR: &str = "compare the written keys on both sides, and correct them on the target. Do not simply repeat the \
+                      commands: the target may have newer values, and a flush would delete all of its keys";
+
 /// The texts say what to do, and never contain a password.
 #[derive(Debug, thiserror::Error)]
 pub enum ImportError {
@@ -134,7 +138,7 @@ pub enum ImportError {
     ReplicaGone(String),
     #[error(
         "the cutover is not complete, and the source takes writes again: {cause}. The target lacks any write that has run \
-         there since the pause{}. If all clients have switched, repeat those writes on the target. Otherwise point them at \
+         there since the pause{}. If all clients have switched, {REPAIR}. Otherwise point them at \
          the source, and run the import again with --replace, which discards their writes to the target",
         if writes.is_empty() { String::new() } else { format!(" ({writes})") }
     )]
@@ -146,11 +150,13 @@ pub enum ImportError {
     SourceGone,
     #[error(
         "clients still write to the source ({0}), and the target does not get those commands. Point them at the target, \
-         and repeat those writes there"
+         and {REPAIR}"
     )]
     LateWrites(WriteCalls),
     #[error("the switch is made, but it is unknown whether clients still write to the source: {0}")]
     Unwatched(Box<ImportError>),
+    #[error("it has restarted or reset its statistics")]
+    Uncounted,
     #[error(
         "the source refuses CLIENT PAUSE, so --yes cannot hold back its writers. Permit that command. Or leave out --yes, \
          stop the writers at \"Ready\", and then send a line to standard input"

@@ -77,7 +77,10 @@ pub fn key_count(primaries: &BTreeMap<String, Info>) -> u64 {
 
 /// Whether a node has restarted or run `CONFIG RESETSTAT`. Its last commands before that are counted nowhere.
 pub fn has_new_counters(before: &Info, now: &Info) -> bool {
+    let calls: BTreeMap<&str, u64> = now.calls().collect();
+    // On a busy node, the total soon passes its old value.
     before.get("run_id") != now.get("run_id")
+        || before.calls().any(|(name, count)| calls.get(name).copied().unwrap_or(0) < count)
         || now.number("total_commands_processed") < before.number("total_commands_processed")
 }
 

@@ -144,12 +144,19 @@ fn disconnect_clients(mirror: &mut Mirror<'_>, pause: &mut Pause) -> Result<(), 
     pause.check(&pair.source)
 }
 
-/// Watches the source for a moment after the clients should have left. Fails if any still writes there.
+/// Watches the source for a moment after the clients should have left. Fails if any still writes there, or if the
+/// target has lost its keys meanwhile.
 pub fn watch_source(mirror: &mut Mirror<'_>) -> Result<(), ImportError> {
+    mirror.pair.source.history.uncounted.clear();
     std::thread::sleep(WATCH_TIME);
     let source = &mut mirror.pair.source;
     let unwatched = |error| ImportError::Unwatched(Box::new(error));
     let writes = patiently(|| source.refresh().and_then(|()| source.foreign_writes())).map_err(unwatched)?;
+    let is_uncounted = !source.history.uncounted.is_empty();
+    // The source must still have all keys, or the advice would be wrong.
+    if source.history.rewound.is_empty() {
+        check_target(&mut mirror.pair.target)?;
+    }
     for (kind, warning) in [
         ("normal", "clients are connected to the source, where their writes would stay"),
         ("pubsub", "subscribers are connected to the source, where they miss the target's messages"),
@@ -161,15 +168,24 @@ pub fn watch_source(mirror: &mut Mirror<'_>) -> Result<(), ImportError> {
     if let Some(subscribers) = clients::describe_replica_subscribers(&mirror.pair.source) {
         mirror.pair.warn(&format!("subscribers of the source's replicas miss the target's messages: {subscribers}"));
     }
-    if mirror.pair.source.audit.is_none() {
+    if mirror.pair.source.audit.is_none() && !is_uncounted {
         return name_written_keys(mirror, &KeyProblem::LateWrite).map_err(unwatched);
     }
-    if writes.is_empty() {
+    if writes.is_empty() && !is_uncounted {
         return Ok(());
     }
     // The error stands without the names.
     _ = name_written_keys(mirror, &KeyProblem::LateWrite);
-    Err(ImportError::LateWrites(writes))
+    Err(if writes.is_empty() { unwatched(ImportError::Uncounted) } else { ImportError::LateWrites(writes) })
+}
+
+/// Fails if the target may have lost keys since it was handed to the clients.
+fn check_target(target: &mut Side) -> Result<(), ImportError> {
+    match patiently(|| target.refresh()) {
+        Ok(()) if target.history.rewound.is_empty() => Ok(()),
+        Err(error) if !error.is_temporary() => Err(error),
+        _ => Err(ImportError::TargetGone),
+    }
 }
 
 /// Records the keys that the source has reported. One that neither side has was only reported for its expiry.

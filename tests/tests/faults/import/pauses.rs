@@ -97,6 +97,34 @@ fn a_write_that_timed_out_in_the_pause_and_is_sent_again_is_named() {
 }
 
 #[test]
+fn a_reset_of_the_sources_statistics_after_the_switch_hides_no_write() {
+    let (mut source, target) = (Node::start(), Node::start());
+    let mut importer = Importer::between(&source, &target, CUTOVER);
+    importer.pause();
+    importer.press_enter();
+    source.expect_closed();
+    let mut client = source.connect();
+    client.check("SET order 1", "OK");
+    client.check("CONFIG RESETSTAT", "OK");
+    let report = importer.fails("unknown whether clients still write");
+    assert_eq!(named(&report, "different_keys"), [r#""order" it was written on the source after the pause"#]);
+}
+
+#[test]
+fn a_target_that_restarts_just_after_the_switch_fails_the_cutover() {
+    let (mut source, target, restarted) = (Node::start(), Node::start(), Node::start());
+    fill(&mut source, 10);
+    let proxy = FaultProxy::to(target.address());
+    let mut importer = Importer::start(source.address(), proxy.address(), CUTOVER);
+    importer.pause();
+    importer.press_enter();
+    source.expect_closed();
+    proxy.set_target(restarted.address());
+    proxy.cut();
+    importer.fails("point all clients at the source");
+}
+
+#[test]
 fn a_failed_switch_names_the_commands_that_have_run_and_what_a_merge_leaves() {
     let (mut source, target) = (Node::start(), Node::start());
     fill(&mut source, 10);
@@ -106,7 +134,9 @@ fn a_failed_switch_names_the_commands_that_have_run_and_what_a_merge_leaves() {
     wait_until("the flush waits", || source.connect().text("CLIENT LIST").contains("flags=b"));
     importer.signal("HUP");
     let report = importer.fails("since the pause (FLUSHDB: 1)");
-    assert!(report["error"].as_str().unwrap().contains("stay until you delete them"), "{report}");
+    for advice in ["a flush would delete", "stay until you delete them"] {
+        assert!(report["error"].as_str().unwrap().contains(advice), "{report}");
+    }
 }
 
 #[test]
