@@ -285,3 +285,23 @@ fn nodes_are_reached_by_host_name_if_the_cluster_prefers_that() {
     Importer::between(&redis[0], &target, "").succeeds();
     target.check("DBSIZE", "300");
 }
+
+#[test]
+fn a_drain_of_a_target_that_forwards_is_no_foreign_writer() {
+    const KEYS: usize = 3000;
+    let _permit = TestPermit::acquire(TestLoad::UnderLoad);
+    let mut source = Node::start();
+    let target = Cluster::start(3, &[("--cluster-replicas", "0"), ("--routing", "auto")]);
+    let mut importer = Importer::start(source.address(), target.address(0), "--follow --source-load 100%");
+    importer.expect("following");
+    target.client(0).call(&format!("CLUSTER CHANGE leave {}", target.id(1)));
+    let mut round = 0;
+    wait_until("the node is drained", || {
+        round += 1;
+        source.check(&format!("MSET{}", (0..KEYS).map(|at| format!(" {at} {round}")).collect::<String>()), "OK");
+        target.client(0).text("CLUSTER INFO").contains("cluster_size:2")
+    });
+    importer.signal("TERM");
+    importer.succeeds();
+    assert!(Digest::of_shards(&mut [source.connect()]) == Digest::of_shards(&mut [target.client(0), target.client(2)]));
+}
