@@ -134,6 +134,11 @@ pub enum ImportError {
          discards what they have written to the target"
     )]
     TargetGone,
+    #[error(
+        "the target has restarted, failed over or become unreachable during the switch, and the source has too, or was \
+         flushed, so either side may lack keys. Keep both, and compare them with --verify before any new import"
+    )]
+    BothGone,
     #[error("the replica {0} has left the source, and Sentinel may have promoted it")]
     ReplicaGone(String),
     #[error(
@@ -149,13 +154,13 @@ pub enum ImportError {
     )]
     SourceGone,
     #[error(
-        "clients still write to the source ({0}), and the target does not get those commands. Point them at the target, \
-         and {REPAIR}"
+        "clients still write to the source ({0}), and the target does not get those commands. Point them at the target. \
+         Then {REPAIR}"
     )]
     LateWrites(WriteCalls),
     #[error("the switch is made, but it is unknown whether clients still write to the source: {0}")]
     Unwatched(Box<ImportError>),
-    #[error("it has restarted or reset its statistics")]
+    #[error("it has restarted, failed over or reset its statistics")]
     Uncounted,
     #[error(
         "the source refuses CLIENT PAUSE, so --yes cannot hold back its writers. Permit that command. Or leave out --yes, \

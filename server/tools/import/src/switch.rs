@@ -34,6 +34,7 @@ pub fn run(mirror: &mut Mirror<'_>, mut pause: Pause) -> Result<(), ImportError>
         .and(is_attended)
         .map_err(|error| ImportError::CutoverRefused(Box::new(error)))?;
     mirror.hand_over_target();
+    mirror.pair.source.history.flushes = 0;
     mirror.pair.operator.notify(Event::Switch(mirror.report.pause.unwrap_or_default()));
     let switched = wait(mirror, &mut pause).and_then(|()| disconnect_clients(mirror, &mut pause));
     match pause.end().and(switched) {
@@ -48,11 +49,13 @@ fn explain_failure(mirror: &mut Mirror<'_>, error: ImportError) -> ImportError {
         |side: &mut Side| side.refresh().is_err_and(|error| error.is_temporary()) || !side.history.rewound.is_empty();
     // The writes that have waited run now.
     std::thread::sleep(POLL_INTERVAL);
-    if is_gone(&mut mirror.pair.source) {
-        return ImportError::SourceGone;
-    }
+    let is_source_gone = is_gone(&mut mirror.pair.source);
     if is_gone(&mut mirror.pair.target) {
-        return ImportError::TargetGone;
+        let is_source_whole = !is_source_gone && mirror.pair.source.history.flushes == 0;
+        return if is_source_whole { ImportError::TargetGone } else { ImportError::BothGone };
+    }
+    if is_source_gone {
+        return ImportError::SourceGone;
     }
     let has_lapsed = matches!(error, ImportError::PauseLapsed);
     // The error stands without the names.
@@ -147,16 +150,21 @@ fn disconnect_clients(mirror: &mut Mirror<'_>, pause: &mut Pause) -> Result<(), 
 /// Watches the source for a moment after the clients should have left. Fails if any still writes there, or if the
 /// target has lost its keys meanwhile.
 pub fn watch_source(mirror: &mut Mirror<'_>) -> Result<(), ImportError> {
-    mirror.pair.source.history.uncounted.clear();
-    std::thread::sleep(WATCH_TIME);
     let source = &mut mirror.pair.source;
+    source.history.uncounted.clear();
+    source.history.flushes = 0;
+    let counted = source.map.primaries.clone();
+    std::thread::sleep(WATCH_TIME);
     let unwatched = |error| ImportError::Unwatched(Box::new(error));
-    let writes = patiently(|| source.refresh().and_then(|()| source.foreign_writes())).map_err(unwatched)?;
-    let is_uncounted = !source.history.uncounted.is_empty();
-    // The source must still have all keys, or the advice would be wrong.
-    if source.history.rewound.is_empty() {
-        check_target(&mut mirror.pair.target)?;
+    let writes = patiently(|| source.refresh().and_then(|()| source.foreign_writes()));
+    let has_new_primary = source.map.primaries.iter().any(|address| !counted.contains(address));
+    let is_uncounted = has_new_primary || !source.history.uncounted.is_empty();
+    let is_source_whole = writes.is_ok() && !is_uncounted && !source.history.has_lost_data();
+    if has_lost_keys(&mut mirror.pair.target)? {
+        return Err(if is_source_whole { ImportError::TargetGone } else { ImportError::BothGone });
     }
+    mirror.report.evicted = mirror.pair.target.history.evicted;
+    let writes = writes.map_err(unwatched)?;
     for (kind, warning) in [
         ("normal", "clients are connected to the source, where their writes would stay"),
         ("pubsub", "subscribers are connected to the source, where they miss the target's messages"),
@@ -179,12 +187,12 @@ pub fn watch_source(mirror: &mut Mirror<'_>) -> Result<(), ImportError> {
     Err(if writes.is_empty() { unwatched(ImportError::Uncounted) } else { ImportError::LateWrites(writes) })
 }
 
-/// Fails if the target may have lost keys since it was handed to the clients.
-fn check_target(target: &mut Side) -> Result<(), ImportError> {
+/// Whether the target may have lost keys since it was handed to the clients.
+fn has_lost_keys(target: &mut Side) -> Result<bool, ImportError> {
     match patiently(|| target.refresh()) {
-        Ok(()) if target.history.rewound.is_empty() => Ok(()),
-        Err(error) if !error.is_temporary() => Err(error),
-        _ => Err(ImportError::TargetGone),
+        Ok(()) => Ok(!target.history.rewound.is_empty()),
+        Err(error) if error.is_temporary() => Ok(true),
+        Err(error) => Err(error),
     }
 }
 

@@ -305,3 +305,21 @@ fn a_drain_of_a_target_that_forwards_is_no_foreign_writer() {
     importer.succeeds();
     assert!(Digest::of_shards(&mut [source.connect()]) == Digest::of_shards(&mut [target.client(0), target.client(2)]));
 }
+
+#[test]
+#[cfg_attr(missing = "redis-8", ignore = "needs redis-8")]
+fn a_failover_of_the_source_just_after_the_switch_fails_the_cutover() {
+    let _permit = TestPermit::acquire(TestLoad::Waiting);
+    let (mut redis, target) = (redis_cluster(4), Node::start());
+    let first = id(&mut redis[0]);
+    redis[3].check(&format!("CLUSTER REPLICATE {first}"), "OK");
+    wait_until("the replica follows", || redis[3].info("master_link_status").as_deref() == Some("up"));
+    let mut importer = Importer::start(redis[0].address(), target.address(), "--cutover --pause-max 1m");
+    importer.pause();
+    importer.press_enter();
+    redis[0].expect_closed();
+    // The reply comes once the pause has ended. It changes nothing, and is not counted as a write.
+    redis[0].connect().check("PUBLISH resumed 1", "0");
+    redis[3].check("CLUSTER FAILOVER TAKEOVER", "OK");
+    importer.fails("unknown whether clients still write");
+}

@@ -125,6 +125,43 @@ fn a_target_that_restarts_just_after_the_switch_fails_the_cutover() {
 }
 
 #[test]
+fn a_source_that_was_flushed_is_not_recommended_over_a_target_that_has_restarted() {
+    for is_confirmed in [true, false] {
+        let (mut source, target, restarted) = (Node::start(), Node::start(), Node::start());
+        fill(&mut source, 10);
+        let proxy = FaultProxy::to(target.address());
+        let mut importer = Importer::start(source.address(), proxy.address(), CUTOVER);
+        importer.pause();
+        if is_confirmed {
+            importer.press_enter();
+            source.expect_closed();
+            source.connect().check("FLUSHALL", "OK");
+        } else {
+            source.connection().send(&["FLUSHALL"]).unwrap();
+            wait_until("the flush waits", || source.connect().text("CLIENT LIST").contains("flags=b"));
+        }
+        proxy.set_target(restarted.address());
+        proxy.cut();
+        importer.fails("either side may lack keys");
+    }
+}
+
+#[test]
+fn evictions_of_the_target_just_after_the_switch_are_reported() {
+    let (mut source, mut target) = (Node::start(), Node::start_with(&[("--compress-values", "no")]));
+    fill(&mut source, 100);
+    let mut importer = Importer::between(&source, &target, CUTOVER);
+    importer.pause();
+    importer.press_enter();
+    source.expect_closed();
+    target.check("CONFIG SET maxmemory 8mb", "OK");
+    for number in 0..100 {
+        target.int(&format!("SETRANGE new:{number} 200000 x"));
+    }
+    importer.fails("the target has evicted");
+}
+
+#[test]
 fn a_failed_switch_names_the_commands_that_have_run_and_what_a_merge_leaves() {
     let (mut source, target) = (Node::start(), Node::start());
     fill(&mut source, 10);
