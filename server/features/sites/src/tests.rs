@@ -61,9 +61,9 @@ const LOADED: &[u8] = b"s:13";
 
 const PURGES: [fn(&node::Node); 4] = [
     |node| node.delete(LOADED),
-    |node| _ = node.invalidate(GROUPS[0]),
-    |node| _ = node.invalidate(GROUPS[1]),
-    |node| _ = node.invalidate(GROUPS[3]),
+    |node| node.invalidate(GROUPS[0]),
+    |node| node.invalidate(GROUPS[1]),
+    |node| node.invalidate(GROUPS[3]),
 ];
 
 #[test]
@@ -412,7 +412,6 @@ fn a_restore_undoes_a_flush_that_has_just_arrived() {
 
 #[test]
 fn a_tag_that_only_one_site_has_released_spares_a_key_that_gets_it_later() {
-    const SESSION: &[u8] = b"s:2";
     let mut world = World::new(&[1, 1], 1 << 20);
     world.nodes[&EAST].set(SESSION, 1, false, HOUR_MS);
     world.rest();
@@ -440,4 +439,71 @@ fn a_deletion_does_not_vouch_for_a_key_that_was_created_and_evicted_since() {
     world.nodes[&EAST].add(KEY, 1);
     world.settle();
     assert!(world.nodes.values().all(|node| node.get(KEY).unwrap().members == 3));
+}
+
+#[test]
+fn a_crash_or_a_new_site_costs_the_others_no_cached_key() {
+    let faults: [fn(&mut World); 3] = [
+        |world| world.restart(WEST, Start::Empty),
+        |world| world.restart(WEST, Start::File(Vec::new())),
+        World::add_site,
+    ];
+    for (fault, deleter) in faults.into_iter().flat_map(|fault| [(fault, EAST), (fault, WEST)]) {
+        let mut world = World::new(&[1, 1], 1 << 20);
+        world.nodes[&deleter].delete(b"p:other");
+        world.settle();
+        world.advance(15_000);
+        for (number, name) in names("p:", 20) {
+            world.nodes[&EAST].fill(&name, number, false);
+        }
+        fault(&mut world);
+        world.heal();
+        world.advance(HOUR_MS);
+        assert!(names("p:", 20).all(|(number, name)| world.values(&name)[0] == Some(number)));
+    }
+}
+
+/// A key under `site-winner deletion`.
+const SESSION: &[u8] = b"s:1";
+
+#[test]
+fn a_write_wins_against_a_later_ttl_or_tag_whatever_wins_against_deletions() {
+    let changes: [fn(&node::Node, &[u8]); 2] = [|node, key| node.expire(key, HOUR_MS / 2), |node, key| node.tag(key)];
+    for (change, key) in changes.into_iter().flat_map(|change| [(change, KEY), (change, SESSION)]) {
+        let mut world = World::new(&[1, 1], 1 << 20);
+        world.nodes[&EAST].set(key, 1, false, HOUR_MS);
+        world.rest();
+        world.nodes[&EAST].set(key, 2, false, HOUR_MS);
+        world.advance(1000);
+        change(&world.nodes[&WEST], key);
+        world.settle();
+        assert_eq!(world.values(key), [Some(2); 2]);
+    }
+}
+
+#[test]
+fn the_last_write_wins_against_an_earlier_creation_even_if_that_has_expired() {
+    for (key, ttl_ms) in [(KEY, HOUR_MS), (SESSION, HOUR_MS), (KEY, 10), (SESSION, 10)] {
+        let mut world = World::new(&[1, 1], 1 << 20);
+        for (shard, value, ttl_ms) in [(EAST, 1, HOUR_MS), (WEST, 2, ttl_ms), (EAST, 3, HOUR_MS)] {
+            world.nodes[&shard].set(key, value, false, ttl_ms);
+            world.advance(1000);
+        }
+        world.settle();
+        assert_eq!(world.values(key), [Some(3); 2]);
+    }
+}
+
+#[test]
+fn a_tag_that_an_old_file_repeats_spares_a_key_that_has_got_it_since() {
+    let mut world = World::new(&[1, 1], 1 << 20);
+    world.nodes[&EAST].set(SESSION, 1, false, HOUR_MS);
+    world.advance(1);
+    world.nodes[&WEST].invalidate(GROUPS[0]);
+    let file = world.snapshot(WEST);
+    world.rest();
+    world.nodes[&EAST].set(SESSION, 2, true, HOUR_MS);
+    world.restart(WEST, Start::File(file));
+    world.heal();
+    assert_eq!(world.values(SESSION), [Some(2); 2]);
 }

@@ -2,7 +2,7 @@
 
 use crate::*;
 use larder_base::digest;
-use larder_base::stamp::Version;
+use larder_base::stamp::{Stamp, Version};
 use larder_rules::SiteMode;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,13 +33,34 @@ pub struct Entry {
     pub state: KeyState,
 }
 
-pub fn deletion_wins(name: &[u8]) -> bool {
-    name.ends_with(b"1") || name.ends_with(b"2")
+/// The fields of the rules. A mask has a bit for each last digit of a key.
+#[derive(Clone, Copy)]
+pub struct Rules {
+    pub deletion_wins: u64,
+    pub lease: u64,
+    pub has_local_locks: bool,
 }
 
-/// How long a load of a key may take, if its rule has leases.
-pub fn load_ms_max(name: &[u8]) -> u64 {
-    if name.starts_with(b"s:") && (name.ends_with(b"2") || name.ends_with(b"3")) { 10_000 } else { 0 }
+fn is_in_mask(mask: u64, name: &[u8]) -> bool {
+    name.last().is_some_and(|last| last.is_ascii_digit() && mask & 1 << (last - b'0') != 0)
+}
+
+impl Rules {
+    pub fn deletion_wins(self, name: &[u8]) -> bool {
+        is_in_mask(self.deletion_wins, name)
+    }
+
+    /// How long a load of a key may take, if its rule has leases.
+    pub fn load_ms_max(self, name: &[u8]) -> u64 {
+        if name.starts_with(b"s:") && is_in_mask(self.lease, name) { 10_000 } else { 0 }
+    }
+}
+
+/// What the protocol has done to a key.
+pub struct LinkChange {
+    pub name: Vec<u8>,
+    pub old: Option<Entry>,
+    pub new: Option<Entry>,
 }
 
 pub fn is_in(target: GroupTarget<'_>, name: &[u8], has_tag: bool) -> bool {
@@ -60,6 +81,7 @@ pub enum Record {
 
 pub struct Node {
     pub site: Site,
+    rules: Rules,
     pub links: RefCell<Links>,
     pub slots: RefCell<BTreeSet<u16>>,
     pub now_ms: Cell<u64>,
@@ -70,6 +92,7 @@ pub struct Node {
     pub is_full: Cell<bool>,
     /// The keys whose loads were outdated while their values stayed.
     pub outdated: RefCell<Vec<Vec<u8>>>,
+    pub link_changes: RefCell<Vec<LinkChange>>,
 }
 
 fn key(name: &[u8]) -> KeyName<'_> {
@@ -77,9 +100,10 @@ fn key(name: &[u8]) -> KeyName<'_> {
 }
 
 impl Node {
-    pub fn new(site: Site, now_ms: u64) -> Node {
-        let (links, slots, keys, stream, replicated, is_full, outdated) = Default::default();
-        Node { site, links, slots, now_ms: now_ms.into(), keys, stream, replicated, is_full, outdated }
+    pub fn new(site: Site, rules: Rules, now_ms: u64) -> Node {
+        let (links, slots, keys, stream, replicated, is_full, outdated, link_changes) = Default::default();
+        let now_ms = now_ms.into();
+        Node { site, rules, links, slots, now_ms, keys, stream, replicated, is_full, outdated, link_changes }
     }
 
     pub fn serve(&self) {
@@ -134,15 +158,27 @@ impl Node {
 
     /// Stores a value that does not cross.
     pub fn fill(&self, name: &[u8], value: u64, has_tag: bool) {
-        self.put(
-            name,
-            Some(Entry {
-                value,
-                members: 0,
-                has_tag,
-                state: KeyState { version: Version::UNSTAMPED, expiry_ms: u64::MAX },
-            }),
-        );
+        let state = KeyState { version: Version::UNSTAMPED, expiry_ms: u64::MAX };
+        self.put(name, Some(Entry { value, members: 0, has_tag, state }));
+    }
+
+    /// Creates a key with `NX`.
+    pub fn lock_key(&self, name: &[u8], value: u64) {
+        let version = if name.starts_with(b"p:") {
+            self.record(&self.site.invalidated(key(name), slot_of(name), self.now_ms()));
+            Version::fragment(Version::provisional(self.now_ms()).stamp)
+        } else if self.rules.has_local_locks {
+            Version::local(self.now_ms())
+        } else {
+            self.site.written(&self.write(name, Edit::Partial, false))
+        };
+        let state = KeyState { version, expiry_ms: self.now_ms() + 600_000 };
+        self.put(name, Some(Entry { value, members: 0, has_tag: false, state }));
+    }
+
+    /// The number of the site's last invalidation in the slot of a key.
+    pub fn last_invalidation(&self, name: &[u8]) -> Stamp {
+        self.site.watermarks.lock().by_site[0][usize::from(slot_of(name))]
     }
 
     fn write<'a>(&self, name: &'a [u8], edit: Edit, has_tag: bool) -> KeyWrite<'a> {
@@ -154,7 +190,7 @@ impl Node {
             old: old.map(|old| old.state),
             tags: if has_tag { &[TAG] } else { &[] },
             adds_tags: has_tag && old.is_none_or(|old| !old.has_tag),
-            deletion_wins: deletion_wins(name),
+            deletion_wins: self.rules.deletion_wins(name),
             now_ms: self.now_ms(),
         }
     }
@@ -180,6 +216,22 @@ impl Node {
         self.put(name, Some(Entry { value, members, has_tag: false, state }));
     }
 
+    /// Removes the members that a mask has.
+    pub fn remove_members(&self, name: &[u8], mask: u64) {
+        let Some(old) = self.get(name) else { return };
+        if old.members & !mask == 0 {
+            return self.delete_by(name, Edit::Partial);
+        }
+        let version = self.site.written(&self.write(name, Edit::Partial, false));
+        self.put(name, Some(Entry { members: old.members & !mask, state: KeyState { version, ..old.state }, ..old }));
+    }
+
+    pub fn tag(&self, name: &[u8]) {
+        let Some(old) = self.get(name) else { return };
+        let version = self.site.written(&self.write(name, Edit::Partial, true));
+        self.put(name, Some(Entry { has_tag: true, state: KeyState { version, ..old.state }, ..old }));
+    }
+
     pub fn expire(&self, name: &[u8], ttl_ms: u64) {
         let Some(old) = self.get(name) else { return };
         let expiry_ms = self.now_ms().saturating_add(ttl_ms);
@@ -195,6 +247,7 @@ impl Node {
     /// A partial deletion removes all members that the node has.
     pub fn delete_by(&self, name: &[u8], edit: Edit) {
         let metadata = match self.rule(key(name)).unwrap().mode {
+            _ if self.get(name).is_some_and(|old| old.state.version.is_local()) => None,
             SiteMode::Replicate => self.site.deleted(&self.write(name, edit, false), 2),
             SiteMode::Invalidate => Some(self.site.invalidated(key(name), slot_of(name), self.now_ms())),
         };
@@ -204,22 +257,25 @@ impl Node {
 
     pub fn evict(&self, name: &[u8]) {
         let Some(old) = self.keys.borrow().get(name).copied() else { return };
-        if self.rule(key(name)).unwrap().mode == SiteMode::Replicate {
-            self.site
-                .lost(key(name), slot_of(name), 2, old.state.version)
-                .iter()
-                .for_each(|metadata| self.record(metadata));
+        if self.rule(key(name)).unwrap().mode == SiteMode::Replicate
+            && !old.state.version.is_local()
+            && let Some(metadata) = self.site.lost(key(name), slot_of(name), 2, old.state.version)
+        {
+            self.record(&metadata);
         }
         self.put(name, None);
     }
 
-    /// Returns the values that it has removed.
-    pub fn invalidate(&self, target: GroupTarget<'_>) -> Vec<u64> {
+    pub fn invalidate(&self, target: GroupTarget<'_>) {
         let group = Group { db: Some(0), target };
         self.site.invalidate_group(self, group, None, true, |metadata| self.record(metadata));
-        let keys = self.keys.borrow().clone().into_iter();
-        let members = keys.filter(|(name, entry)| is_in(target, name, entry.has_tag) && self.get(name).is_some());
-        members.inspect(|(name, _)| self.evict(name)).map(|(_, entry)| entry.value).collect()
+        let keys = self.keys.borrow();
+        let members = keys.iter().filter(|(name, entry)| is_in(target, name, entry.has_tag));
+        let members = Vec::from_iter(members.map(|(name, _)| name.clone()));
+        drop(keys);
+        for name in members {
+            self.evict(&name);
+        }
     }
 }
 
@@ -239,8 +295,8 @@ impl Keyspace for Node {
     fn lock<'a>(&'a self, key: KeyName<'a>, is_wanted: impl FnOnce(u16) -> bool) -> Option<NodeKey<'a>> {
         is_wanted(slot_of(key.name)).then(|| {
             assert!(self.slots.borrow().contains(&slot_of(key.name)), "a key of another shard");
-            self.get(key.name);
-            NodeKey { node: self, name: key.name }
+            let is_local = self.get(key.name).is_some_and(|entry| entry.state.version.is_local());
+            NodeKey { node: self, name: key.name, is_local }
         })
     }
 
@@ -288,11 +344,22 @@ impl Keyspace for Node {
 pub struct NodeKey<'a> {
     node: &'a Node,
     name: &'a [u8],
+    is_local: bool,
 }
 
 impl NodeKey<'_> {
     fn entry(&self) -> Entry {
         self.node.get(self.name).unwrap()
+    }
+
+    /// Returns `false` for a local key, which stays as it is.
+    fn change(&self, new: Option<Entry>) -> bool {
+        if !self.is_local {
+            let change = LinkChange { name: self.name.to_vec(), old: self.node.get(self.name), new };
+            self.node.link_changes.borrow_mut().push(change);
+            self.node.put(self.name, new);
+        }
+        !self.is_local
     }
 }
 
@@ -302,7 +369,7 @@ impl LockedKey for NodeKey<'_> {
     }
 
     fn state(&self) -> Option<KeyState> {
-        self.node.get(self.name).map(|entry| entry.state)
+        if self.is_local { None } else { self.node.get(self.name).map(|entry| entry.state) }
     }
 
     fn size(&self) -> usize {
@@ -310,7 +377,7 @@ impl LockedKey for NodeKey<'_> {
     }
 
     fn load_ms_max(&self) -> u64 {
-        load_ms_max(self.name)
+        self.node.rules.load_ms_max(self.name)
     }
 
     fn digest(&self) -> u64 {
@@ -333,30 +400,22 @@ impl LockedKey for NodeKey<'_> {
 
     fn store(&mut self, state: KeyState, value: &Value<'_>) -> bool {
         let Ok((number, members)) = Wire::take(&mut { value.bytes }) else { return false };
-        self.node.put(self.name, Some(Entry { value: number, members, has_tag: !value.tags.is_empty(), state }));
-        true
+        self.change(Some(Entry { value: number, members, has_tag: !value.tags.is_empty(), state }))
     }
 
     fn extend(&mut self, state: KeyState, value: &Value<'_>, _: bool) -> bool {
         let Ok((value, members)) = <(u64, u64)>::take(&mut { value.bytes }) else { return false };
-        self.node.put(
-            self.name,
-            Some(Entry {
-                value: value.max(self.entry().value),
-                members: members | self.entry().members,
-                state,
-                ..self.entry()
-            }),
-        );
-        true
+        let old = self.entry();
+        let united = Entry { value: value.max(old.value), members: members | old.members, state, ..old };
+        members != 0 && self.change(Some(united))
     }
 
     fn set_state(&mut self, state: KeyState) {
-        self.node.put(self.name, Some(Entry { state, ..self.entry() }));
+        self.change(Some(Entry { state, ..self.entry() }));
     }
 
     fn remove(&mut self) {
-        self.node.put(self.name, None);
+        self.change(None);
     }
 
     fn withdraw(&mut self) {

@@ -1,141 +1,348 @@
-//! Both halves of the promise, judged by what the clients have done.
+//! The promise of `docs/operate/sites.md`, judged by what the clients have done.
 //!
-//! All sites know the commands of earlier rounds. So only a command of the present round, or one that a crash has
-//! delayed, can end a value.
+//! Each change that a link makes must follow from a command, and idle sites must reflect all commands. What breaks a
+//! promise fails the run, unless it is an [`Exception`] that the manual lists.
 
-use super::node::{Entry, load_ms_max};
+use super::node::{Entry, LinkChange, slot_of};
 use super::world::World;
-use crate::Keyspace;
-use larder_base::stamp::{Stamp, Version};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A site and a key.
-pub type Place = (usize, Vec<u8>);
+/// The rows of the table of exceptions in the manual.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Exception {
+    LostWithItsNode,
+    DelayedByACrash,
+    Clocks,
+    SiteMemory,
+    CloseChanges,
+    CreatedAgain,
+    TaggedAgain,
+}
+use Exception::*;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Act {
+    /// Replaces the value by this one. 0 removes its last member.
+    Write(u64),
+    /// Changes a collection that the site has, or makes a fragment that competes with another.
+    Change,
+    Shorten,
+    Tag,
+    Delete,
+    InvalidateTag,
+}
+
+/// What a client has done to a replicated key.
+#[derive(Clone, Copy, Debug)]
+struct Command {
+    act: Act,
+    site: usize,
+    at_ms: u64,
+    round: usize,
+    /// What the site had.
+    seen: Option<Entry>,
+    /// Whether it certainly takes effect: its site did not fail in that round, and was not catching up.
+    is_safe: bool,
+}
+
+/// Where a value comes from.
+#[derive(Clone, Copy, Debug, Default)]
+struct Origin {
+    at_ms: u64,
+    /// The value that created the key, of which this one is a successor, and when it did.
+    first: u64,
+    created_ms: u64,
+}
+
+/// An invalidation, for each slot that it concerns.
+struct Invalidation {
+    site: usize,
+    slot: u16,
+    at_ms: u64,
+    round: usize,
+    /// Whether its node has given up its queue before the round's end.
+    may_be_lost: bool,
+}
 
 #[derive(Default)]
 pub struct Promise {
-    /// Whether the budget is too small for the tombstones of a round.
-    pub may_forget: bool,
-    /// The sites that have lost data in this round.
-    pub failed: BTreeSet<usize>,
-    /// Where a client has deleted, replaced or shortened a key in this round.
-    pub changed: BTreeSet<Place>,
-    /// The values that each site has deleted or overwritten in this round.
-    pub ended: BTreeSet<(usize, u64)>,
-    /// Those of them that were overwritten.
-    pub overwritten: BTreeSet<(Place, u64)>,
-    /// Those of earlier rounds.
-    gone: BTreeSet<u64>,
-    /// The last invalidation of the tag in each site, in this round.
-    pub invalidated: BTreeMap<usize, Stamp>,
-    /// What sites have ended or invalidated in a round in which they failed. A file or another shard may yet bring it up.
-    maybe_gone: BTreeSet<u64>,
-    pub maybe_invalidated: Stamp,
-    held: BTreeMap<Place, Entry>,
-    /// The highest version that each site has had, even if it no longer does.
-    latest: BTreeMap<Place, Entry>,
-    /// The versions that each site has evicted, or otherwise lost by itself.
-    lost: BTreeSet<(Place, Version)>,
+    pub round: usize,
+    /// Whether the budget is too small for the tombstones and queues of a round.
+    pub is_short_of_memory: bool,
+    /// The largest difference that two clocks have had.
+    pub skew_ms: u64,
+    /// The sites that have lost data in this round, with the time of an empty start if that was all.
+    failed: BTreeMap<usize, Option<u64>>,
+    commands: BTreeMap<Vec<u8>, Vec<Command>>,
+    origins: BTreeMap<u64, Origin>,
+    /// The last value that each site has had of a key, even if it no longer does.
+    latest: BTreeMap<(usize, Vec<u8>), u64>,
     /// The members that each collection had everywhere when the round began.
     members: BTreeMap<Vec<u8>, u64>,
-}
-
-fn replicated(world: &World) -> BTreeMap<Place, Entry> {
-    let mut held = BTreeMap::new();
-    for ((site, _), node) in &world.nodes {
-        let keys = node.keys.borrow();
-        let live = keys.iter().filter(|(name, entry)| name[0] != b'p' && entry.state.expiry_ms > node.now_ms());
-        held.extend(live.map(|(name, entry)| ((*site, name.clone()), *entry)));
-    }
-    held
+    invalidations: Vec<Invalidation>,
+    /// The keys under `sites invalidate` that a client has invalidated, alone or in a group.
+    pub invalidated: BTreeSet<Vec<u8>>,
+    pub counts: BTreeMap<Exception, u64>,
 }
 
 impl Promise {
-    /// Follows what a site's own client or store has done.
-    pub fn note(&mut self, world: &World) {
-        let before = std::mem::replace(&mut self.held, replicated(world));
-        let lost = before.into_iter().filter(|(place, _)| !self.held.contains_key(place));
-        self.lost.extend(lost.map(|(place, entry)| (place, entry.state.version)));
-        self.latest.extend(self.held.clone());
+    /// A promise is broken. Counts the first exception that applies, or fails the run.
+    pub fn broken(&mut self, exceptions: &[(Exception, bool)], what: impl FnOnce() -> String) {
+        let Some((exception, _)) = exceptions.iter().find(|(_, applies)| *applies) else { panic!("{}", what()) };
+        *self.counts.entry(*exception).or_default() += 1;
     }
 
-    /// Checks what the links have done since: a site that did not fail has lost nothing, and has not gone back.
-    pub fn check_step(&mut self, world: &World) {
-        let held = replicated(world);
-        // Beyond the budget, a third site may get neither a site's write nor the one from nothing that has replaced it.
-        let is_replaced_from_nothing = |place: &Place| {
-            let [old, new] = [&self.held, &held].map(|held| held.get(place).map(|it| it.state.version.stamp));
-            self.may_forget && world.sites() > 2 && old.zip(new).is_some_and(|(old, new)| new > old && !new.is_odd())
-        };
-        for ((site, _), value) in self.overwritten.extract_if(.., |(place, _)| is_replaced_from_nothing(place)) {
-            self.ended.remove(&(site, value));
-            self.maybe_gone.insert(value);
+    /// Notes a command, before it runs.
+    pub fn command(&mut self, world: &World, site: usize, name: &[u8], act: Act) {
+        let node = world.owner(site, name);
+        let seen = node.get(name);
+        let at_ms = world.now_ms;
+        if let Act::Write(value @ 1..) = act {
+            let created = Origin { at_ms, first: value, created_ms: at_ms };
+            let origin = seen.map_or(created, |seen| self.origins[&seen.value]);
+            self.origins.insert(value, Origin { at_ms, ..origin });
+            self.latest.insert((site, name.to_vec()), value);
         }
-        let is_changed = |name: &[u8]| self.changed.iter().any(|(_, changed)| changed == name);
-        for (place @ (site, name), old) in self.held.iter().filter(|((site, _), _)| !self.failed.contains(site)) {
-            let is_live = old.state.expiry_ms > world.owner(*site, name).now_ms();
-            let kept = self.members.get(name).map_or(0, |members| members & old.members);
-            let is_kept = held.get(place).is_some_and(|new| new.members & kept == kept);
-            let stamp = old.state.version.stamp;
-            let may_be_loaded = stamp.unix_ms() < self.maybe_invalidated.unix_ms() + load_ms_max(name);
-            let may_go = self.maybe_gone.contains(&old.value)
-                || old.has_tag && (stamp < self.maybe_invalidated || may_be_loaded);
-            assert!(
-                is_kept || !is_live || may_go || is_changed(name),
-                "site {site} has lost {}: {old:?}",
-                name.escape_ascii()
-            );
-        }
-        for (place @ (site, name), new) in
-            held.iter().filter(|((site, name), _)| !self.failed.contains(site) && name[0] == b's')
-        {
-            let is_older = self
-                .latest
-                .get(place)
-                .is_some_and(|old| new.value <= old.value && new.state.version < old.state.version);
-            // Beyond the budget, an expired write ends older values only if it has replaced one, and its site still knows.
-            let is_untraced = || {
-                !self.latest[place].state.version.stamp.is_odd()
-                    || !self.failed.is_empty()
-                    || self.lost.contains(&(place.clone(), new.state.version))
-            };
-            let is_older = is_older && !(self.may_forget && is_untraced());
-            let has_returned = self.gone.contains(&new.value) || self.ended.contains(&(*site, new.value));
-            assert!(!is_older && !has_returned, "site {site} has gone back in {}: {new:?}", name.escape_ascii());
-        }
-        self.note(world);
+        let is_safe = !self.failed.contains_key(&site) && (act != Act::Write(0) || node.site.has_caught_up());
+        let command = Command { act, site, at_ms, round: self.round, seen, is_safe };
+        self.commands.entry(name.to_vec()).or_default().push(command);
     }
 
-    /// Checks that idle sites agree, and have no value that was ended. The next round begins.
-    pub fn check_round(&mut self, world: &World) {
-        self.check_step(world);
-        // What no other site has got is lost with its node.
-        for (site, value) in std::mem::take(&mut self.ended) {
-            if self.failed.contains(&site) { &mut self.maybe_gone } else { &mut self.gone }.insert(value);
+    pub fn invalidation(&mut self, world: &World, site: usize, slot: u16) {
+        let may_be_lost = self.is_short_of_memory;
+        self.invalidations.push(Invalidation { site, slot, at_ms: world.now_ms, round: self.round, may_be_lost });
+    }
+
+    /// A node of a site has stopped, or has given slots away.
+    pub fn queue_ends(&mut self, site: usize) {
+        for invalidation in &mut self.invalidations {
+            invalidation.may_be_lost |= invalidation.site == site && invalidation.round == self.round;
         }
-        let invalidated =
-            std::mem::take(&mut self.invalidated).into_iter().filter(|(site, _)| self.failed.contains(site));
-        self.maybe_invalidated = invalidated.map(|(_, stamp)| stamp).fold(self.maybe_invalidated, Stamp::max);
-        let mut by_name = BTreeMap::new();
-        for (place @ (site, name), entry) in &self.held {
-            let (first_place, first): (&Place, &Entry) = *by_name.entry(name).or_insert((place, entry));
-            // A late message may bring an evicted value back with the TTL that it had before it was extended.
-            let earlier = if first.state < entry.state { first_place } else { place };
-            let mut expected = *first;
-            if self.lost.contains(&(earlier.clone(), entry.state.version)) {
-                expected.state.expiry_ms = entry.state.expiry_ms;
+        self.failed.entry(site).and_modify(|empty_since_ms| *empty_since_ms = None);
+    }
+
+    /// A site loses data. `empty_since_ms` is the time if its node starts without any.
+    pub fn fails(&mut self, site: usize, empty_since_ms: Option<u64>) {
+        self.failed.entry(site).and_modify(|since_ms| *since_ms = None).or_insert(empty_since_ms);
+        for command in self.commands.values_mut().flatten() {
+            command.is_safe &= command.site != site || command.round != self.round;
+        }
+    }
+
+    pub fn has_failed(&self, site: usize) -> bool {
+        self.failed.contains_key(&site)
+    }
+
+    fn commands_of(&self, name: &[u8]) -> &[Command] {
+        self.commands.get(name).map_or(&[], Vec::as_slice)
+    }
+
+    /// Whether a command ends a value by the manual's table, if it had come `shift_ms` later.
+    fn ends(&self, world: &World, name: &[u8], command: &Command, entry: &Entry, shift_ms: i64) -> bool {
+        let origin = self.origins[&entry.value];
+        let is_after = |ms: u64| command.at_ms.saturating_add_signed(shift_ms) > ms;
+        let has_seen_it = command.seen.is_some_and(|seen| seen.value == entry.value);
+        let has_seen_key = command.seen.is_some_and(|seen| self.origins[&seen.value].first == origin.first);
+        let is_logout = world.rules.deletion_wins(name);
+        match command.act {
+            Act::Write(value) => value != entry.value && (has_seen_it || is_after(origin.at_ms)),
+            Act::Delete if is_logout => has_seen_key || is_after(origin.created_ms),
+            Act::Delete => has_seen_it || is_after(origin.at_ms),
+            Act::InvalidateTag => {
+                let was_tagged = command.seen.is_some_and(|seen| seen.has_tag);
+                was_tagged && (has_seen_it || is_logout && has_seen_key)
             }
-            assert_eq!(expected, *entry, "site {site} differs in {}", name.escape_ascii());
-            assert!(
-                name[0] != b's' || !self.gone.contains(&entry.value),
-                "site {site} has an old {}: {entry:?}",
-                name.escape_ascii()
-            );
+            Act::Change | Act::Shorten | Act::Tag => false,
         }
-        self.members = by_name.into_iter().map(|(name, (_, entry))| (name.clone(), entry.members)).collect();
-        self.latest.retain(|(site, _), _| !self.failed.contains(site));
+    }
+
+    /// Whether a command lets a value go, if it had come `shift_ms` later. A changed value may go before it has crossed.
+    fn may_end(&self, world: &World, name: &[u8], command: &Command, entry: &Entry, shift_ms: u64) -> bool {
+        let origin = self.origins[&entry.value];
+        let is_logout = world.rules.deletion_wins(name);
+        let since_ms = if is_logout { origin.created_ms } else { origin.at_ms };
+        let is_purged = command.at_ms + shift_ms + world.rules.load_ms_max(name) > since_ms;
+        match command.act {
+            Act::Shorten | Act::Tag => command.seen.is_some_and(|seen| seen.value == entry.value),
+            Act::Delete => is_purged,
+            Act::InvalidateTag => is_purged && (entry.has_tag || command.seen.is_some_and(|seen| seen.has_tag)),
+            Act::Write(_) | Act::Change => self.ends(world, name, command, entry, shift_ms as i64),
+        }
+    }
+
+    /// The exceptions that can change which of two commands wins. `wins_within` says whether the outcome would be right
+    /// if one of them were shifted by some milliseconds.
+    fn of_order(&self, world: &World, name: &[u8], wins_within: impl Fn(u64) -> bool) -> [(Exception, bool); 3] {
+        let commands = self.commands_of(name);
+        let step_ms = if world.rules.deletion_wins(name) { 20 * commands.len() as u64 } else { 0 };
+        let was_invalidated = commands.iter().any(|it| it.act == Act::InvalidateTag);
+        let is_tagged_again = was_invalidated && commands.iter().any(|it| it.round == self.round && it.act == Act::Tag);
+        [
+            (CloseChanges, wins_within(step_ms)),
+            (Clocks, wins_within(step_ms + self.skew_ms)),
+            (TaggedAgain, is_tagged_again),
+        ]
+    }
+
+    /// Checks what the links have done since the last call.
+    pub fn check_step(&mut self, world: &World) {
+        for ((site, _), node) in &world.nodes {
+            for LinkChange { name, old, new } in node.link_changes.take() {
+                match (name[0], old, new) {
+                    (b'p', Some(_), _) => self.check_invalidated(world, *site, &name),
+                    _ if self.has_failed(*site) => {}
+                    (b's', Some(old), None) => self.check_removed(world, *site, &name, &old),
+                    (b's', _, Some(new)) => self.check_arrived(world, *site, &name, &new),
+                    (b'h', Some(old), _) => self.check_members(*site, &name, old.members, new),
+                    _ => {}
+                }
+            }
+        }
+    }
+
+    /// A site drops a key only for an invalidation of it, or for one of its slot that was lost.
+    fn check_invalidated(&mut self, world: &World, site: usize, name: &[u8]) {
+        let is_lost_within = |skew_ms: u64| {
+            let mut of_slot = self.invalidations.iter().filter(|it| it.slot == slot_of(name));
+            of_slot.any(|it| match self.failed.get(&site) {
+                Some(None) => true,
+                Some(Some(since_ms)) => it.site != site && it.at_ms + world.skew_ms_max + skew_ms >= *since_ms,
+                None => it.may_be_lost && it.site != site,
+            })
+        };
+        if !self.invalidated.contains(name) && !is_lost_within(0) {
+            let exceptions = [(Clocks, is_lost_within(self.skew_ms))];
+            self.broken(&exceptions, || format!("site {site} has dropped {}", name.escape_ascii()));
+        }
+    }
+
+    /// A site that did not fail keeps every key that nobody deleted.
+    fn check_removed(&mut self, world: &World, site: usize, name: &[u8], old: &Entry) {
+        let commands = self.commands_of(name);
+        let is_ended = |shift_ms: u64, is_due: &dyn Fn(&Command) -> bool| {
+            commands.iter().any(|it| is_due(it) && self.may_end(world, name, it, old, 1 + shift_ms))
+        };
+        let is_current = |command: &Command| command.round == self.round;
+        if is_ended(0, &is_current) {
+            return;
+        }
+        let mut exceptions = self.of_order(world, name, |shift_ms| is_ended(shift_ms, &is_current)).to_vec();
+        exceptions.push((DelayedByACrash, is_ended(self.skew_ms, &|it| !it.is_safe)));
+        // The file of a site that has failed may have tombstones of any age.
+        let is_in_file = !self.failed.is_empty() && !commands.is_empty();
+        exceptions.push((SiteMemory, self.is_short_of_memory && (is_in_file || commands.iter().any(is_current))));
+        exceptions.push((Clocks, is_in_file && self.skew_ms > world.skew_ms_max && is_ended(self.skew_ms, &|_| true)));
+        self.broken(&exceptions, || format!("site {site} has lost {}: {old:?}", name.escape_ascii()));
+    }
+
+    /// A site that did not fail gets back nothing that it has deleted or replaced, and goes back to no older value.
+    fn check_arrived(&mut self, world: &World, site: usize, name: &[u8], new: &Entry) {
+        let Some(last) = self.latest.insert((site, name.to_vec()), new.value).filter(|last| *last != new.value) else {
+            return self.check_ended(world, site, name, new, |it| it.site == site);
+        };
+        self.check_ended(world, site, name, new, |it| it.site == site);
+        let is_later_within = |shift_ms| self.origins[&new.value].at_ms + shift_ms >= self.origins[&last].at_ms;
+        if !is_later_within(0) && !self.has_lost_to_logout(world, name, last) {
+            let mut exceptions = self.of_order(world, name, is_later_within).to_vec();
+            exceptions.push((SiteMemory, self.is_short_of_memory));
+            self.broken(&exceptions, || format!("site {site} has gone back in {}: {new:?}", name.escape_ascii()));
+        }
+    }
+
+    /// Whether a deletion may have won against a later write, which then does not count.
+    fn has_lost_to_logout(&self, world: &World, name: &[u8], value: u64) -> bool {
+        let is_logout = |it: &Command| {
+            matches!(it.act, Act::Delete | Act::InvalidateTag)
+                && it.at_ms + self.skew_ms >= self.origins[&value].created_ms
+        };
+        world.rules.deletion_wins(name) && self.commands_of(name).iter().any(is_logout)
+    }
+
+    /// No safe command that the site must know by now has ended its value.
+    fn check_ended(
+        &mut self,
+        world: &World,
+        site: usize,
+        name: &[u8],
+        entry: &Entry,
+        is_known: impl Fn(&Command) -> bool,
+    ) {
+        let commands = self.commands_of(name);
+        let ending = |shift_ms: u64| {
+            commands.iter().copied().find(|it| {
+                let is_void = matches!(it.act, Act::Write(value @ 1..) if self.has_lost_to_logout(world, name, value));
+                let has_seen_it = it.seen.is_some_and(|seen| seen.value == entry.value);
+                it.is_safe
+                    && (it.round < self.round || is_known(it))
+                    && (has_seen_it || !is_void)
+                    && self.ends(world, name, it, entry, -(shift_ms as i64))
+            })
+        };
+        let Some(command) = ending(0) else { return };
+        let mut exceptions = self.of_order(world, name, |shift_ms| ending(shift_ms).is_none()).to_vec();
+        let is_write = matches!(command.act, Act::Write(_));
+        let creates_after = |it: &Command| {
+            matches!(it.act, Act::Write(1..)) && it.seen.is_none() && it.at_ms + self.skew_ms >= command.at_ms
+        };
+        let is_open_to_it = world.rules.deletion_wins(name) && world.sites() > 2 && !is_write;
+        exceptions.push((CreatedAgain, is_open_to_it && commands.iter().any(creates_after)));
+        exceptions.push((SiteMemory, self.is_short_of_memory && is_write));
+        let what = || format!("site {site} has {}: {entry:?}, despite {command:?}", name.escape_ascii());
+        self.broken(&exceptions, what);
+    }
+
+    /// A collection that nobody has changed keeps its members.
+    fn check_members(&mut self, site: usize, name: &[u8], had: u64, new: Option<Entry>) {
+        let kept = self.members.get(name).map_or(0, |members| members & had);
+        let commands = self.commands_of(name);
+        if new.is_none_or(|new| new.members & kept != kept) && commands.iter().all(|it| it.round != self.round) {
+            let is_in_file = !self.failed.is_empty() && !commands.is_empty();
+            let exceptions = [
+                (DelayedByACrash, commands.iter().any(|it| !it.is_safe)),
+                (SiteMemory, self.is_short_of_memory && is_in_file),
+                (Clocks, self.skew_ms >= 60_000),
+            ];
+            self.broken(&exceptions, || format!("site {site} has lost members of {}: {new:?}", name.escape_ascii()));
+        }
+    }
+
+    /// Checks that idle sites agree, and reflect all commands. Without evictions and expiries, they have the same keys.
+    pub fn check_round(&mut self, world: &World, names: &[Vec<u8>], has_losses: bool) {
+        self.check_step(world);
+        for name in names {
+            let shared = |site| world.owner(site, name).get(name).filter(|it| !it.state.version.is_local());
+            let held = Vec::from_iter((0..world.sites()).filter_map(|site| Some((site, shared(site)?))));
+            let Some(&(site, entry)) = held.first() else { continue };
+            let is_everywhere = held.len() == world.sites() || has_losses || name[0] == b'l';
+            let agree = is_everywhere && held.iter().all(|(_, other)| *other == entry);
+            assert!(agree, "the sites differ in {}: {held:#?}", name.escape_ascii());
+            self.members.insert(name.clone(), entry.members);
+            if name[0] == b's' {
+                self.check_ended(world, site, name, &entry, |_| true);
+                self.check_shortened(name, &entry);
+                for (site, _) in held {
+                    self.latest.insert((site, name.clone()), entry.value);
+                }
+            }
+        }
+        for invalidation in &mut self.invalidations {
+            // A later start from a file may bring it up.
+            invalidation.may_be_lost &= self.failed.contains_key(&invalidation.site);
+        }
+        self.latest.retain(|(site, _), _| !self.failed.contains_key(site));
         self.failed.clear();
-        self.changed.clear();
-        self.overwritten.clear();
+        self.round += 1;
+    }
+
+    /// A shortened TTL wins against the one that it has replaced, unless another change of that value came as well.
+    fn check_shortened(&mut self, name: &[u8], entry: &Entry) {
+        let commands = self.commands_of(name).iter();
+        let of_value = Vec::from_iter(commands.filter(|it| it.seen.is_some_and(|seen| seen.value == entry.value)));
+        if let [Command { act: Act::Shorten, is_safe: true, seen: Some(seen), .. }] = of_value[..]
+            && seen.state == entry.state
+        {
+            let exceptions = [(SiteMemory, self.is_short_of_memory)];
+            self.broken(&exceptions, || format!("{} has its old TTL: {entry:?}", name.escape_ascii()));
+        }
     }
 }

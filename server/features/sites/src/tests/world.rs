@@ -1,6 +1,6 @@
 //! Sites of one or more shards, with the connections between their primaries.
 
-use super::node::{Node, Record, SLOTS, slot_of};
+use super::node::{Node, Record, Rules, SLOTS, slot_of};
 use crate::messages::Change;
 use crate::*;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -34,7 +34,10 @@ pub struct World {
     pub cuts: BTreeSet<(usize, usize)>,
     /// By site.
     pub skews_ms: Vec<u64>,
-    now_ms: u64,
+    /// How far the clocks may differ.
+    pub skew_ms_max: u64,
+    pub rules: Rules,
+    pub now_ms: u64,
     budget: usize,
     started: u64,
 }
@@ -42,19 +45,37 @@ pub struct World {
 impl World {
     /// `shards` has the number of shards of each site.
     pub fn new(shards: &[usize], budget: usize) -> World {
+        World::with_rules(shards, budget, Rules { deletion_wins: 0b110, lease: 0b1100, has_local_locks: false })
+    }
+
+    pub fn with_rules(shards: &[usize], budget: usize, rules: Rules) -> World {
         let (nodes, connections, cuts) = Default::default();
+        let skews_ms = vec![0; shards.len()];
         let mut world =
-            World { nodes, connections, cuts, skews_ms: vec![0; shards.len()], now_ms: 1 << 40, budget, started: 0 };
-        for (site, &count) in shards.iter().enumerate() {
-            for shard in 0..count {
-                let node = world.new_node(site);
-                node.slots.replace((0..SLOTS).filter(|slot| usize::from(*slot) % count == shard).collect());
-                node.serve();
-                world.nodes.insert((site, shard), node);
-            }
+            World { nodes, connections, cuts, skews_ms, skew_ms_max: 5000, rules, now_ms: 1 << 40, budget, started: 0 };
+        for (site, count) in shards.iter().enumerate() {
+            world.start_site(site, *count);
         }
         world.settle();
         world
+    }
+
+    fn start_site(&mut self, site: usize, shards: usize) {
+        for shard in 0..shards {
+            let node = self.new_node(site);
+            node.slots.replace((0..SLOTS).filter(|slot| usize::from(*slot) % shards == shard).collect());
+            node.serve();
+            self.nodes.insert((site, shard), node);
+        }
+    }
+
+    /// Restarts all nodes with one more peer, and starts that.
+    pub fn add_site(&mut self) {
+        self.skews_ms.push(0);
+        for shard in Vec::from_iter(self.nodes.keys().copied()) {
+            self.restart(shard, Start::Saved);
+        }
+        self.start_site(self.sites() - 1, 1);
     }
 
     pub fn sites(&self) -> usize {
@@ -65,8 +86,8 @@ impl World {
         self.started += 1;
         let names = (0..self.sites()).map(|step| format!("site{}", (own + step) % self.sites())).collect();
         let site = Site::new(names, self.started, SLOTS);
-        site.set_limits(self.budget, 5000);
-        Node::new(site, self.now_ms + self.skews_ms[own])
+        site.set_limits(self.budget, self.skew_ms_max);
+        Node::new(site, self.rules, self.now_ms + self.skews_ms[own])
     }
 
     pub fn nodes_of(&self, site: usize) -> impl Iterator<Item = &Node> {
@@ -247,6 +268,7 @@ impl World {
         };
         records.into_iter().for_each(|record| new.apply(record));
         new.slots.swap(&old.slots);
+        new.link_changes.swap(&old.link_changes);
         (0..SLOTS).filter(|slot| !new.slots.borrow().contains(slot)).for_each(|slot| new.apply(Record::Erase(slot)));
         match start {
             Start::Saved => new.site.loaded(old.site.own_watermarks()),
