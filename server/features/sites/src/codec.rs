@@ -10,7 +10,7 @@ const LIST_LEN_MAX: u32 = 1 << 14;
 
 /// The bytes are not a message of this version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the message is damaged, or from a later version of Larder")]
+#[error("the message is damaged, or from a version of Larder that cannot link with this one")]
 pub struct Malformed;
 
 /// A type with a binary form.
@@ -149,7 +149,9 @@ impl Wire<'_> for String {
 impl<'a, T: Wire<'a>> Wire<'a> for Option<T> {
     fn put(&self, out: &mut Vec<u8>) {
         self.is_some().put(out);
-        self.iter().for_each(|value| value.put(out));
+        if let Some(value) = self {
+            value.put(out);
+        }
     }
 
     fn take(input: &mut &'a [u8]) -> Result<Self, Malformed> {

@@ -152,10 +152,10 @@ impl Site {
             && !self.is_written_here(slot, version)
     }
 
-    /// Whether a version is settled. After a restart only the horizon tells, unless a wrong clock has moved that ahead.
-    pub(crate) fn was_everywhere(&self, slot: u16, version: Version, now_ms: u64) -> bool {
+    /// The Unix time before which versions are settled. After a restart only the horizon tells, unless it is from a wrong clock.
+    pub(crate) fn everywhere_ms(&self, slot: u16, now_ms: u64) -> u64 {
         let horizon = Some(self.horizons.get(Horizon::Settled, slot)).filter(|it| !self.clock.is_ahead(*it, now_ms));
-        version.unix_ms() < horizon.unwrap_or_default().unix_ms().max(self.horizons.settled_ms.load(Relaxed))
+        horizon.unwrap_or_default().unix_ms().max(self.horizons.settled_ms.load(Relaxed))
     }
 
     /// Another site may have a value with this stamp from now on.

@@ -26,7 +26,7 @@ mod tombstones;
 mod watermarks;
 mod writes;
 
-pub use codec::{Malformed, Wire};
+pub use codec::{Malformed, Tail, Wire};
 pub use keyspace::{Keyspace, LockedKey, OwnedKey, SiteRule};
 pub use link::{Batch, Link};
 pub use links::{LinkReport, Links, Mismatch};

@@ -18,11 +18,12 @@ mod urgent;
 mod values;
 mod window;
 
-use crate::codec::{Tail, Wire};
+use crate::codec::Wire;
 use crate::horizons::{Horizon, metadata_of};
 use crate::keyspace::{Keyspace, OwnedKey};
 use crate::messages::{BatchHeader, Change, Greeting, Progress, ranges, runs};
 use crate::metadata::Metadata;
+use crate::settlement::Exchange;
 use crate::site::{Site, Tenures};
 use bulk::{BulkLane, WaitingValue};
 use larder_base::stamp::Stamp;
@@ -179,7 +180,7 @@ impl Link {
             return;
         }
         site.watermarks.lock().has_linked = true;
-        let Some(history) = &self.greeting.history.0 else { return site.has_earlier_peer.store(true, Relaxed) };
+        let history = &self.greeting.history;
         site.clock.sequence.raise(history.mark);
         history.eras.iter().for_each(|&(db, stamp)| site.publish(keys, &Metadata::Era { db, stamp }));
         // A new site stays new for this node, even once another of its shards has taken part in a release.
@@ -189,8 +190,9 @@ impl Link {
     }
 
     fn find_slots_behind(&mut self, site: &Site) {
-        if let Some(history) = self.greeting.history.0.as_ref().filter(|_| self.behind.is_empty()) {
-            let settled = history.settled.iter().filter(|(_, stamp)| *stamp > site.horizons.applied.get());
+        if self.behind.is_empty() {
+            let settled =
+                self.greeting.history.settled.iter().filter(|(_, stamp)| *stamp > site.horizons.applied.get());
             let settled = settled.flat_map(|(slots, stamp)| slots.clone().map(|slot| (slot, *stamp)));
             self.behind = runs(
                 settled.filter(|&(slot, stamp)| self.shares(slot) && site.horizons.get(Horizon::Applied, slot) < stamp),
@@ -198,10 +200,6 @@ impl Link {
             self.bulk.to_sync.extend(self.behind.iter().flat_map(|(slots, _)| slots.clone()));
         }
         self.hold_progress();
-    }
-
-    pub(crate) fn is_to_earlier_version(&self) -> bool {
-        self.greeting.history.0.is_none()
     }
 
     /// Whether all that the link sends takes effect.
@@ -292,7 +290,7 @@ impl Link {
             epoch: batch.epoch,
             number: batch.number,
             is_first: self.written == 0,
-            applied: Tail(Some(batch.applied)),
+            applied: batch.applied,
         };
         self.written += 1;
         site.counters[self.peer].sent_bytes.fetch_add(batch.changes.len() as u64, Relaxed);
@@ -330,7 +328,7 @@ impl Link {
             batch.add(&Change::RequestSync { slots });
             self.our_request = self.last_number + 1;
         }
-        if let Some(Checkpoint { progress, .. }) = self.delivered.filter(|_| !self.is_to_earlier_version()) {
+        if let Some(Checkpoint { progress, .. }) = self.delivered {
             let told = (progress, [self.tenures.epoch, self.greeting.epoch], self.their_request);
             if std::mem::replace(&mut self.told, told) != told {
                 batch.add(&Change::Progress { progress, epoch: self.tenures.epoch, request: self.their_request });
@@ -397,13 +395,13 @@ impl Link {
         }
     }
 
-    /// Updates what is delivered. Returns the receiver's progress if both nodes have all of each other's keys.
-    pub(crate) fn update_progress(&mut self, site: &Site, keys: &impl Keyspace) -> Option<Progress> {
+    /// Updates what is delivered. Returns the progress of both nodes if they have all of each other's keys.
+    pub(crate) fn update_progress(&mut self, site: &Site, keys: &impl Keyspace) -> Option<Exchange> {
         let theirs = self.take_requests(site);
         self.bulk.end_pauses(keys.now_ms());
         let held = self.unanswered.iter().map(|batch| batch.checkpoint).chain(self.bulk.checkpoints());
         self.delivered = Some(held.fold(self.read, Checkpoint::min)).filter(|lowest| *lowest != Checkpoint::default());
-        let theirs = self.delivered.and(theirs)?;
+        let exchange = Exchange { ours: self.delivered?, theirs: theirs?, number: self.greeting.number };
         if !self.behind.is_empty() {
             for horizon in [Horizon::Applied, Horizon::Settled] {
                 metadata_of(horizon, &self.behind).for_each(|metadata| site.publish(keys, &metadata));
@@ -411,6 +409,6 @@ impl Link {
             self.behind.clear();
             site.update_applied();
         }
-        Some(theirs)
+        Some(exchange)
     }
 }

@@ -3,7 +3,7 @@
 use crate::keyspace::Keyspace;
 use crate::link::Link;
 use crate::messages::Greeting;
-use crate::settlement::{Exchange, Settlement};
+use crate::settlement::Settlement;
 use crate::site::{OWN, Site};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering::Relaxed;
@@ -13,9 +13,6 @@ const SETTLE_MS: u64 = 10_000;
 
 /// For how long a link without a connection is kept. Afterwards, a sync replaces it.
 const KEPT_MS: u64 = 3_600_000;
-
-/// The sync of an earlier version counts as over once it has offered nothing new for this long.
-const QUIET_MS: u64 = 1000;
 
 /// How two sites disagree.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -126,7 +123,6 @@ impl Links {
         while site.queue.lock().pop_before(sent).is_some() {}
         let sent = sending().map(|link| link.deletion_offset).min().unwrap_or(u64::MAX);
         while site.deletions.lock().pop_before(sent).is_some() {}
-        site.has_earlier_peer.store(sending().any(Link::is_to_earlier_version), Relaxed);
         for sender in site.senders.lock().values_mut().filter(|sender| now_ms.abs_diff(sender.last_seen_ms) > KEPT_MS) {
             sender.assembly.1 = Vec::new();
         }
@@ -157,17 +153,8 @@ impl Links {
         let mut exchanges = Vec::new();
         let mut synced = Vec::new();
         for link in self.by_node.values_mut().filter(|link| link.is_connected && link.has_slots()) {
-            let theirs = link.update_progress(site, keys);
-            let is_quiet = || {
-                site.senders
-                    .lock()
-                    .get(&link.greeting.node)
-                    .is_some_and(|it| keys.now_ms().abs_diff(it.last_want_ms) > QUIET_MS)
-            };
-            if let Some(ours) =
-                link.delivered.filter(|_| theirs.is_some() || link.is_to_earlier_version() && is_quiet())
-            {
-                exchanges.extend(theirs.map(|theirs| Exchange { ours, theirs, number: link.greeting.number }));
+            if let Some(exchange) = link.update_progress(site, keys) {
+                exchanges.push(exchange);
                 synced.push(&*link);
             }
         }
@@ -177,8 +164,7 @@ impl Links {
             of_site(peer).any(|link| link.shared_count == served)
                 || tenures.served().all(|slot| of_site(peer).any(|link| link.shares(slot)))
         };
-        let has_caught_up =
-            |peer| of_site(peer).all(|link| link.greeting.history.0.as_ref().is_none_or(|it| it.has_caught_up));
+        let has_caught_up = |peer| of_site(peer).all(|link| link.greeting.history.has_caught_up);
         let are_all_synced = (1..site.names.len()).all(is_synced);
         if !site.has_caught_up() {
             let has_source = (1..site.names.len()).any(|peer| is_synced(peer) && has_caught_up(peer));
@@ -187,12 +173,10 @@ impl Links {
         for peer in (1..site.names.len()).filter(|peer| is_synced(*peer)) {
             let delivered = of_site(peer).filter_map(|link| link.delivered).map(|it| it.progress.mark).min();
             site.horizons.delivered[peer].raise(delivered.unwrap_or_default());
-            if !of_site(peer).any(|link| link.is_to_earlier_version()) {
-                site.horizons.owed.fetch_and(!(1 << peer), Relaxed);
-            }
+            site.horizons.owed.fetch_and(!(1 << peer), Relaxed);
         }
-        let is_complete = are_all_synced && exchanges.len() == synced.len();
-        if self.settlement.step(site, keys, &exchanges, is_complete) && site.horizons.has_refused.swap(false, Relaxed) {
+        let has_released = self.settlement.step(site, keys, &exchanges, are_all_synced);
+        if has_released && site.horizons.has_refused.swap(false, Relaxed) {
             self.by_node.values_mut().for_each(Link::request_sync);
         }
     }

@@ -1,9 +1,6 @@
 //! What nodes of different sites send each other.
-//!
-//! A node whose greetings and headers have no [`Tail`] is of an earlier version. It gets only the changes up to `History`,
-//! and the answers up to `Ahead`.
 
-use crate::codec::{Tail, wire_enum, wire_struct};
+use crate::codec::{wire_enum, wire_struct};
 use crate::metadata::{GroupTombstone, Metadata, Tombstone};
 use larder_base::stamp::{Stamp, Version};
 use std::ops::Range;
@@ -78,19 +75,13 @@ pub enum Change<'a> {
         state: KeyState,
         digest: Option<u64>,
     },
-    /// A tombstone, as earlier versions exchange it.
-    Delete {
-        key: KeyName<'a>,
-        bound: Version,
-    },
     /// Removes a key under `sites invalidate`. Under `sites replicate`, it has no stamp and only outdates the key's loads.
-    /// Earlier versions ignore that.
     Invalidate {
         key: KeyName<'a>,
         slot: u16,
         stamp: Stamp,
     },
-    /// Removes the keys of a group under `sites invalidate`, or makes them stale. For earlier versions, it is a `Group` too.
+    /// Removes the keys of a group under `sites invalidate`, or makes them stale.
     InvalidateGroup {
         group: Group<'a>,
         stale_ms: Option<u64>,
@@ -108,7 +99,7 @@ pub enum Change<'a> {
     RequestSync {
         slots: Range<u16>,
     },
-    /// A tombstone, an era, or a group of an earlier version.
+    /// A tombstone or an era.
     History {
         metadata: Metadata<'a>,
     },
@@ -152,7 +143,6 @@ pub enum Change<'a> {
 wire_enum!(Change<'a> {
     0 => Put { key, state, value },
     1 => Offer { key, state, digest },
-    2 => Delete { key, bound },
     3 => Invalidate { key, slot, stamp },
     4 => InvalidateGroup { group, stale_ms, slots, stamp },
     5 => Resume { slots, base, inherited },
@@ -235,7 +225,7 @@ pub struct BatchHeader<'a> {
     /// Whether all earlier batches were acknowledged.
     pub is_first: bool,
     /// The sender's lowest applied horizon.
-    pub applied: Tail<Stamp>,
+    pub applied: Stamp,
 }
 wire_struct!(BatchHeader<'a> { site, sender, receiver, epoch, number, is_first, applied });
 
@@ -259,7 +249,7 @@ pub struct Greeting {
     pub value_bytes_max: u64,
     /// The other nodes of its site.
     pub addresses: Vec<(String, u16)>,
-    pub history: Tail<SiteHistory>,
+    pub history: SiteHistory,
 }
 wire_struct!(Greeting {
     names,

@@ -9,7 +9,7 @@ mod merge;
 use crate::codec::{Malformed, Wire};
 use crate::keyspace::{Keyspace, LockedKey, SLOTS_PER_STRIPE};
 use crate::messages::{Answer, BatchHeader, Change, KeyName, Progress, ValueContext};
-use crate::metadata::{GroupTombstone, Metadata, Tombstone, TombstoneKind};
+use crate::metadata::{GroupTombstone, Metadata, Tombstone};
 use crate::site::{OWN, Site, Tenures};
 use larder_base::stamp::Stamp;
 use larder_rules::SiteMode;
@@ -50,8 +50,6 @@ impl From<Malformed> for ReceiveError {
 pub struct SenderState {
     last_batch: u64,
     pub last_seen_ms: u64,
-    /// When it was first seen, or last asked for a value. An earlier version does not say when its sync is over.
-    pub last_want_ms: u64,
     paused: Option<BatchProgress>,
     /// The slots whose keys the sender wants to be offered.
     pub requested: BTreeSet<u16>,
@@ -124,9 +122,7 @@ impl Site {
             let oldest = senders.iter().min_by_key(|(_, sender)| sender.last_seen_ms).map(|(node, _)| *node);
             senders.retain(|node, _| Some(*node) != oldest);
         }
-        let sender = senders
-            .entry(header.sender)
-            .or_insert_with(|| SenderState { last_want_ms: now_ms, ..SenderState::default() });
+        let sender = senders.entry(header.sender).or_default();
         sender.last_seen_ms = now_ms;
         if header.receiver != self.node || !header.is_first && header.number.saturating_sub(1) > sender.last_batch {
             return Err(ReceiveError::OutOfOrder);
@@ -165,10 +161,6 @@ impl<'a, K: Keyspace> Receiver<'a, K> {
         1 << self.from
     }
 
-    fn is_from_earlier_version(&self) -> bool {
-        self.header.applied.0.is_none()
-    }
-
     fn with_sender<R>(&self, change: impl FnOnce(&mut SenderState) -> R) -> R {
         change(self.site.senders.lock().entry(self.header.sender).or_default())
     }
@@ -191,13 +183,9 @@ impl<'a, K: Keyspace> Receiver<'a, K> {
                 self.merge(key, state, Content::Offer { digest: Some(digest), is_optional: true })
             }
             Change::Piece { id, offset, is_last, bytes } => self.add_piece(id, offset as usize, is_last, bytes)?,
-            Change::Delete { key, bound } => {
-                self.delete(Tombstone { key, slot: 0, kind: TombstoneKind::default(), bound })
-            }
             Change::History { metadata: Metadata::Tombstone { tombstone } } => self.delete(tombstone),
             Change::History { metadata: era @ Metadata::Era { .. } } => self.site.publish(self.keys, &era),
-            // An earlier version rejects the keys of its groups itself, when they are offered.
-            Change::History { .. } => {}
+            Change::History { .. } => return Err(Malformed),
             Change::Group { tombstone, is_relayed } => self.delete_group(&tombstone, is_relayed),
             Change::Invalidate { key, slot, stamp } => {
                 self.invalidate(key);

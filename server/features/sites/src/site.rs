@@ -3,7 +3,7 @@
 //! Lock order: the sweep, a key, tombstones or groups, and then any one other lock of [`Site`].
 
 use crate::clock::{Clock, SharedStamp};
-use crate::codec::{Tail, Wire, wire_enum};
+use crate::codec::{Wire, wire_enum};
 use crate::groups::GroupTombstones;
 use crate::horizons::{Horizon, Horizons};
 use crate::keyspace::Keyspace;
@@ -21,7 +21,7 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 
 /// The index of the node's own site among the names.
 pub const OWN: usize = 0;
@@ -101,8 +101,6 @@ pub struct Site {
     budget: AtomicUsize,
     pub(crate) clock: Clock,
     pub(crate) horizons: Horizons,
-    /// Whether a linked node is of an earlier version.
-    pub(crate) has_earlier_peer: AtomicBool,
     /// Values with a higher stamp need no look at the groups.
     pub(crate) highest_group: SharedStamp,
     pub(crate) sweep: Mutex<Sweep>,
@@ -142,7 +140,6 @@ impl Site {
             budget: 0.into(),
             clock: Clock::new(slots, digest::of(&node.to_bytes())),
             horizons: Horizons::new(slots),
-            has_earlier_peer: false.into(),
             highest_group: SharedStamp::default(),
             sweep: Mutex::default(),
             deletions: Mutex::default(),
@@ -206,13 +203,13 @@ impl Site {
             tenures: tenures.runs.clone(),
             rules: tenures.rules.clone(),
             rules_digest: tenures.rules_digest,
-            history: Tail(Some(SiteHistory {
+            history: SiteHistory {
                 mark: self.horizons.mark.get(),
                 settled: self.horizons.runs(Horizon::Settled, tenures.served()),
                 eras: Vec::from_iter(self.horizons.eras.lock().clone()),
                 members: self.horizons.members.load(Relaxed),
                 has_caught_up: self.has_caught_up(),
-            })),
+            },
             ..Greeting::default()
         }
     }

@@ -10,7 +10,7 @@ use crate::site::Site;
 use larder_base::digest;
 use larder_rules::SiteMode;
 use std::cmp::Reverse;
-use std::collections::{BinaryHeap, HashSet, VecDeque};
+use std::collections::{BTreeSet, BinaryHeap, HashSet, VecDeque};
 use std::ops::Range;
 
 /// The keys that are sorted by heat. The others follow by slot.
@@ -27,11 +27,10 @@ pub fn work_of(locked: &impl LockedKey) -> usize {
     1 + locked.size() / 1024
 }
 
-/// The digest of a value with its labels, which earlier versions leave out.
-pub fn digest_of(locked: &impl LockedKey, is_for_earlier_version: bool) -> u64 {
-    let of_labels =
-        || locked.with_labels(|it| it.tags.iter().map(|tag| digest::of(tag)).fold(it.flags.into(), u64::wrapping_add));
-    locked.digest() ^ if is_for_earlier_version { 0 } else { of_labels() }
+/// The digest of a value with its labels.
+pub fn digest_of(locked: &impl LockedKey) -> u64 {
+    locked.digest()
+        ^ locked.with_labels(|it| it.tags.iter().map(|tag| digest::of(tag)).fold(it.flags.into(), u64::wrapping_add))
 }
 
 impl Site {
@@ -44,8 +43,7 @@ impl Site {
             let state = self.examine(key.borrowed(), &mut locked)?;
             *work += work_of(&locked);
             encoded.clear();
-            (key.borrowed(), (state, (locked.size() <= VALUE_BYTES_MAX).then(|| digest_of(&locked, false))))
-                .put(&mut encoded);
+            (key.borrowed(), (state, (locked.size() <= VALUE_BYTES_MAX).then(|| digest_of(&locked)))).put(&mut encoded);
             Some(digest::of(&encoded))
         });
         digests.fold(0, u64::wrapping_add)
@@ -83,10 +81,9 @@ pub struct SlotSync {
 }
 
 impl SlotSync {
-    /// Without `compares`, all keys of the ascending slots are offered.
-    pub fn new(mut slots: Vec<u16>, compares: bool) -> SlotSync {
-        let phase = SyncPhase::Comparing { ranges: ranges(slots.extract_if(.., |_| compares)).into() };
-        SlotSync { slots, next: 0, phase, offered_hot: HashSet::new(), keys: 0, offered: 0 }
+    pub fn new(slots: BTreeSet<u16>) -> SlotSync {
+        let phase = SyncPhase::Comparing { ranges: ranges(slots).into() };
+        SlotSync { slots: Vec::new(), next: 0, phase, offered_hot: HashSet::new(), keys: 0, offered: 0 }
     }
 
     /// Takes the answer that the digest of some slots differs.

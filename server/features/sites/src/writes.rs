@@ -222,14 +222,8 @@ impl Site {
             self.bury_group(&tombstone, ALL_SITES);
             record(&Metadata::Group { tombstone });
         });
-        if keys.may_have(group, SiteMode::Invalidate) || self.has_earlier_peer.load(Relaxed) {
+        if keys.may_have(group, SiteMode::Invalidate) {
             let stamp = self.clock.next_in_sequence(now_ms, self.number);
-            if self.has_earlier_peer.load(Relaxed) {
-                // That node takes this stamp for the group's, so later writes have to exceed it.
-                keys.each_replicated_part(group, |group| {
-                    _ = self.bury_group(&GroupTombstone { group, slots: slots.clone(), stamp }, 0)
-                });
-            }
             for watermark in slots.iter().map(|slots| self.watermark(OWN, slots.clone(), stamp)) {
                 self.apply_metadata(&watermark);
                 record(&watermark);

@@ -1,4 +1,4 @@
-//! Sends what may be much: all tombstones again, large values, wanted values and syncs, in this order.
+//! The low-priority lane for bulk transfers: all tombstones again, large values, wanted values and syncs, in this order.
 
 use super::values::Occasion;
 use super::{BATCH_BYTES, Batch, Checkpoint, Link};
@@ -195,19 +195,10 @@ impl Link {
         self.add_key(site, keys, key.borrowed(), Occasion::Bulk(waiting), batch);
     }
 
-    pub(super) fn add_large(
-        &mut self,
-        key: KeyName<'_>,
-        waiting: WaitingValue,
-        change: &Change<'_>,
-        batch: &mut Batch,
-    ) {
+    pub(super) fn add_large(&mut self, key: KeyName<'_>, waiting: WaitingValue, change: &Change<'_>, now_ms: u64) {
         let key = OwnedKey::of(key);
         let bytes = change.to_bytes();
-        self.bulk.pauses.insert(key.clone(), batch.made_ms + (bytes.len() as u64 / 1024).min(PAUSE_MS_MAX));
-        if self.is_to_earlier_version() {
-            return batch.add(change);
-        }
+        self.bulk.pauses.insert(key.clone(), now_ms + (bytes.len() as u64 / 1024).min(PAUSE_MS_MAX));
         self.last_pieces += 1;
         self.bulk.pieces = Some(Pieces { key, waiting, id: self.last_pieces, bytes, offset: 0 });
     }
@@ -231,10 +222,9 @@ impl Link {
             self.add_waiting(site, keys, &key, waiting, batch);
             return true;
         }
-        let compares = !self.is_to_earlier_version();
         let bulk = &mut self.bulk;
         if bulk.sync.is_none() && !bulk.to_sync.is_empty() {
-            bulk.sync = Some(SlotSync::new(std::mem::take(&mut bulk.to_sync).into_iter().collect(), compares));
+            bulk.sync = Some(SlotSync::new(std::mem::take(&mut bulk.to_sync)));
         }
         let may_ask = self.clocks_agree && bulk.open_questions < QUESTIONS_MAX;
         let Some(sync) = bulk.sync.as_mut().filter(|_| may_ask) else { return false };

@@ -66,8 +66,8 @@ impl Link {
                     batch.add(&Change::Invalidate { key, slot, stamp: Stamp::NONE });
                 }
             }
-            Change::History { .. } if !self.is_to_earlier_version() => batch.add(change),
-            Change::Group { tombstone, .. } if !self.is_to_earlier_version() => {
+            Change::History { .. } => batch.add(change),
+            Change::Group { tombstone, .. } => {
                 let is_shared = tombstone.slots.iter().cloned().flatten().any(|slot| self.shares(slot));
                 if is_shared && self.fits(site, tombstone.group.to_bytes().len()) {
                     batch.add(change);
@@ -80,10 +80,7 @@ impl Link {
     /// A key that is too long has never crossed, and needs no tombstone.
     pub(super) fn add_tombstone(&self, site: &Site, tombstone: Tombstone<'_>, batch: &mut Batch) {
         if self.fits(site, tombstone.key.name.len()) {
-            batch.add(&match self.is_to_earlier_version() {
-                true => Change::Delete { key: tombstone.key, bound: tombstone.bound },
-                false => Change::History { metadata: Metadata::Tombstone { tombstone } },
-            });
+            batch.add(&Change::History { metadata: Metadata::Tombstone { tombstone } });
         }
     }
 
@@ -110,10 +107,6 @@ impl Link {
                 Change::Resume { slots, base, inherited }.put(&mut batch.changes);
             }
             self.to_resume.clear();
-            if self.is_to_earlier_version() {
-                // It may have missed groups, and hold their keys.
-                self.request_sync();
-            }
         }
         let block = watermarks.queue.read(self.invalidation_offset).unwrap_or_default().to_vec();
         let end = watermarks.queue.end();

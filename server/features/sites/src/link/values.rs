@@ -110,7 +110,7 @@ impl Link {
         if !self.fits(site, key.name.len() + locked.size()) {
             return self.add_tombstone(site, replaced, batch);
         }
-        let digest = || digest_of(&locked, self.is_to_earlier_version());
+        let digest = || digest_of(&locked);
         let waiting = match occasion {
             Occasion::Bulk(waiting) => waiting,
             _ if is_written && is_own(state.version) => {
@@ -125,11 +125,10 @@ impl Link {
             }
             Occasion::Queued(QueueReason::Tied) | Occasion::Sync => {
                 batch.weight += locked.size() / 64;
-                let is_optional = occasion == Occasion::Sync && site.was_everywhere(slot, state.version, batch.made_ms);
-                return batch.add(&match is_optional && !self.is_to_earlier_version() {
-                    true => Change::OptionalOffer { key, state, digest: digest() },
-                    false => Change::Offer { key, state, digest: Some(digest()) },
-                });
+                if occasion == Occasion::Sync && state.version.unix_ms() < site.everywhere_ms(slot, batch.made_ms) {
+                    return batch.add(&Change::OptionalOffer { key, state, digest: digest() });
+                }
+                return batch.add(&Change::Offer { key, state, digest: Some(digest()) });
             }
         };
         let is_large = locked.size() > LARGE_BYTES;
@@ -146,14 +145,17 @@ impl Link {
         let context = ValueContext { is_confirmed: waiting.is_confirmed, settled };
         locked.read(|value| {
             let bytes = key.name.len() + value.bytes.len() + value.tags.iter().map(|tag| 4 + tag.len()).sum::<usize>();
-            let change = match context == ValueContext::default() || self.is_to_earlier_version() {
-                true => Change::Put { key, state, value },
-                false => Change::PutInContext { key, state, value, context },
+            let change = if context == ValueContext::default() {
+                Change::Put { key, state, value }
+            } else {
+                Change::PutInContext { key, state, value, context }
             };
-            match (self.fits(site, bytes), is_large) {
-                (false, _) => self.add_tombstone(site, replaced, batch),
-                (true, true) => self.add_large(key, waiting, &change, batch),
-                (true, false) => batch.add(&change),
+            if !self.fits(site, bytes) {
+                self.add_tombstone(site, replaced, batch);
+            } else if is_large {
+                self.add_large(key, waiting, &change, batch.made_ms);
+            } else {
+                batch.add(&change);
             }
         });
     }

@@ -3,7 +3,6 @@
 use super::{Receiver, WORK_MAX};
 use crate::keyspace::{Keyspace, LockedKey, SLOTS_PER_STRIPE};
 use crate::messages::{Answer, Group, GroupTarget, ranges};
-use crate::metadata::GroupTombstone;
 use larder_base::stamp::Stamp;
 use larder_rules::SiteMode;
 use std::ops::Range;
@@ -37,7 +36,7 @@ impl<K: Keyspace> Receiver<'_, K> {
         if watermark >= base || is_assumed && !is_active && !base.is_odd() {
             return;
         }
-        if is_assumed && !base.is_odd() && !self.is_from_earlier_version() {
+        if is_assumed && !base.is_odd() {
             // The sender has forgotten that it invalidates, and with its watermark this site would forget it too.
             self.answer(Answer::Ahead { slot, watermark: base.with_parity(true) });
         }
@@ -92,9 +91,6 @@ impl<K: Keyspace> Receiver<'_, K> {
             if slot < end {
                 return false;
             }
-        }
-        if self.is_from_earlier_version() {
-            self.delete_group(&GroupTombstone { group, slots, stamp }, false);
         }
         self.work += usize::from(SLOTS_PER_STRIPE);
         true

@@ -8,7 +8,7 @@ use crate::horizons::Horizon;
 use crate::keyspace::{Keyspace, LockedKey};
 use crate::loads::Purge;
 use crate::messages::{Answer, KeyName, KeyState, Value, ValueContext};
-use crate::metadata::{Metadata, Tombstone, TombstoneKind};
+use crate::metadata::{Tombstone, TombstoneKind};
 use crate::site::{ALL_SITES, QueueReason, Site};
 use crate::sync::{digest_of, work_of};
 use crate::tombstones::Verdict;
@@ -128,9 +128,6 @@ impl<K: Keyspace> Receiver<'_, K> {
             if matches!(content, Content::Offer { is_optional: true, .. }) && self.declines(locked) {
                 return;
             }
-            if self.is_from_earlier_version() {
-                self.with_sender(|sender| sender.last_want_ms = self.keys.now_ms());
-            }
             return self.answer(Answer::Want { key });
         };
         let is_live = theirs.expiry_ms > self.keys.now_ms();
@@ -183,7 +180,7 @@ impl<K: Keyspace> Receiver<'_, K> {
     /// Tells a sender that seems to be behind that the node does not hold its version.
     fn is_outdated(&mut self, key: KeyName<'_>, slot: u16, version: Version, content: &Content<'_>) -> bool {
         let settled = self.site.horizons.get(Horizon::Settled, slot);
-        let is_outdated = self.header.applied.0.is_some_and(|applied| applied < settled)
+        let is_outdated = self.header.applied < settled
             && version.stamp <= settled
             && !matches!(content, Content::Value(_, ValueContext { is_confirmed: true, .. }));
         if is_outdated {
@@ -226,18 +223,13 @@ impl<K: Keyspace> Receiver<'_, K> {
             }
             // Only the value tells whether a forgotten group has it.
             _ if matches!(content, Content::Offer { .. }) && site.groups.lock().has_forgotten() => return false,
-            // Nothing is released beside an earlier version, so a refusal would last.
-            _ if self.is_from_earlier_version() => return false,
             _ => {
                 site.horizons.has_refused.store(true, Relaxed);
                 self.answer(Answer::Refused { key, version });
                 return true;
             }
         };
-        match self.is_from_earlier_version() {
-            true => site.enqueue_history(self.sender(), Metadata::Tombstone { tombstone }),
-            false => self.answer(Answer::Deleted { tombstone }),
-        }
+        self.answer(Answer::Deleted { tombstone });
         true
     }
 
@@ -254,7 +246,7 @@ impl<K: Keyspace> Receiver<'_, K> {
         let order = match content {
             Content::Offer { digest: Some(digest), .. } => {
                 self.work += work_of(locked);
-                Some(digest_of(locked, self.is_from_earlier_version()).cmp(digest))
+                Some(digest_of(locked).cmp(digest))
             }
             _ => None,
         };
@@ -263,9 +255,7 @@ impl<K: Keyspace> Receiver<'_, K> {
         }
         // Nothing tells which of two values with one version is later. The higher digest wins, and takes a new revision.
         match order {
-            Some(order) if order.is_lt() && !self.is_from_earlier_version() => {
-                site.enqueue(self.sender(), QueueReason::Tied, key)
-            }
+            Some(order) if order.is_lt() => site.enqueue(self.sender(), QueueReason::Tied, key),
             Some(order) if order.is_ne() => {
                 let restamped = Version::of(ours.version.stamp.next(0, site.number));
                 locked
