@@ -259,6 +259,7 @@ const HDEL: Command = Command {
 
 fn hdel(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let (key, now) = (args.key()?, cx.due_ms());
+    writes::admit(cx, Intent::RemoveMembers(key))?;
     let Some(mut hash) = cx.store.open::<Hash>(key)? else {
         cx.reply.count(0);
         return REPLIED;

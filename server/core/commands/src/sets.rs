@@ -83,6 +83,7 @@ const SREM: Command = Command {
 
 fn srem(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let key = args.key()?;
+    writes::admit(cx, Intent::RemoveMembers(key))?;
     let Some(mut set) = cx.store.open::<Set>(key)? else {
         cx.reply.count(0);
         return REPLIED;

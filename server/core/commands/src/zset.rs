@@ -244,6 +244,7 @@ const ZREM: Command = Command {
 
 fn zrem(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let key = args.key()?;
+    writes::admit(cx, Intent::RemoveMembers(key))?;
     let Some(mut set) = cx.store.open::<ZSet>(key)? else {
         cx.reply.count(0);
         return REPLIED;

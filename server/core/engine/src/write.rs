@@ -6,7 +6,7 @@ use crate::row::{Command, KeyOperation};
 use crate::session::{Session, WriteCause};
 use larder_base::stamp::Version;
 use larder_request::error_reply::ErrorReply;
-use larder_rules::SiteWinner;
+use larder_rules::{SiteRule, SiteWinner};
 use larder_store::{ExpiryPlan, Key, LockedKeys};
 
 /// A write to one key.
@@ -31,8 +31,8 @@ pub struct KeyBefore {
     pub tags_digest: u64,
     /// Whether the writer held the key's lease.
     pub answers_lease: bool,
-    /// Whether its rule has versions, and the length of the rule's prefix. Rules may change while a command runs.
-    pub rule: (bool, u16),
+    /// Rules may change while a command runs.
+    pub rule: SiteRule,
 }
 
 /// Writes that have happened, while their keys are still locked and the stream does not have them yet.
@@ -63,6 +63,10 @@ pub enum Intent<'a> {
     Create(Key<'a>),
     /// It changes a part of a string or document.
     Patch,
+    /// It removes the members that follow the key in the request.
+    RemoveMembers(Key<'a>),
+    /// It would let a key expire at this Unix time in milliseconds, and has not found the key.
+    ExpireMissing(Key<'a>, u64),
     SwapDatabases,
 }
 

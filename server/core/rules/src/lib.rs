@@ -26,5 +26,5 @@ pub use absent_marker::AbsentMarker;
 pub use entry_state::{EntryState, StaleUse, StatedTimes};
 pub use error::{RuleError, RuleValueError};
 pub use lease::{LeaseDecision, LeaseRequest, LoadLease, lease_wait};
-pub use policy::{GUARD_MAX, RULE_FIELDS, RulePolicy, SiteLocks, SiteMode, SiteWinner, check_guard};
+pub use policy::{GUARD_MAX, RULE_FIELDS, RulePolicy, SiteLocks, SiteMode, SiteRule, SiteWinner, check_guard};
 pub use rule_set::{Rule, RuleSet};

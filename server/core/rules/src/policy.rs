@@ -122,6 +122,17 @@ impl SiteMode {
     }
 }
 
+/// What the sites need to know about the rule of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SiteRule {
+    pub mode: SiteMode,
+    pub prefix_len: u16,
+    /// Whether the rule says `replicate`. The mode differs for a key that the node loads itself.
+    pub says_replicate: bool,
+    /// Whether it has `site-winner deletion`.
+    pub deletion_wins: bool,
+}
+
 /// What wins if one site deletes a replicated key while another changes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum SiteWinner {

@@ -2,17 +2,22 @@
 //!
 //! A change crosses, while a fill stays here. A write is a fill if it answers a lease or a recent miss, here or on a
 //! replica. A transaction or script may delete a key in order to fill it, so such a deletion waits for the end of the run.
+//!
+//! A key that `NX` creates without a miss may be a lock. Its version is a fragment, and its changes spare the locks of other sites.
 
 use crate::filler::{Filler, end_fill};
+use crate::held::NO_KEY;
 use crate::keyspace::state_of;
-use crate::local_writes::{name_of, string_digest};
+use crate::local_writes::{STATED, StatedIntent, name_of, set_version, string_digest};
 use crate::records;
 use crate::state::Sites;
+use larder_base::stamp::Version;
 use larder_commands::cache::{answers_lease, miss_rule};
 use larder_commands::prelude::*;
 use larder_engine::replication::record_also;
 use larder_engine::write::{Commit, KeyBefore, Write};
-use larder_rules::SiteMode;
+use larder_rules::{SiteMode, SiteRule};
+use larder_sites::KeyName;
 use larder_store::{Key, LockedKeys, OpenLoad};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -42,9 +47,32 @@ fn is_discarded_fill(keys: &mut LockedKeys<'_>, key: Key<'_>, existed: bool) -> 
     if existed { answer.own_ms.is_some_and(|own_ms| own_ms < 2 * miss.fill_ms_max()) } else { answer.ends_load }
 }
 
+fn is_lock(before: KeyBefore) -> bool {
+    before.state.is_some_and(|(version, _)| version.is_fragment())
+}
+
+/// Marks a key that a write has made a lock, or no longer one. Returns whether the write takes, renews or frees a lock.
+fn follow_lock(commit: &mut Commit<'_, '_>, write: &Write<'_>, before: KeyBefore, is_change: bool) -> bool {
+    let plain = Version::provisional(commit.keys.context().now_ms);
+    let was_lock = is_lock(before);
+    let Some(new) = commit.keys.entry(write.key).map(state_of) else { return was_lock };
+    let is_lock = if before.state.is_none() {
+        // Nothing is loaded between a read and a write of one script.
+        let is_in_script = commit.command.is_some_and(|(session, _)| session.in_script());
+        (write.operation == KeyOperation::Lock || STATED.get() == Some(StatedIntent::Creation))
+            && (is_change || is_in_script)
+    } else {
+        was_lock && (!is_change || before.digest.is_some() && before.digest == string_digest(commit.keys, write.key))
+    };
+    if is_lock != new.version.is_fragment() {
+        set_version(commit, write, if is_lock { Version::fragment(plain.stamp) } else { plain });
+    }
+    is_lock
+}
+
 impl Sites {
     /// Looks at a key before a write. The length of a collection serves as its digest.
-    pub fn admit_invalidating(&self, cx: &mut Ctx<'_>, write: &Write<'_>) -> KeyBefore {
+    pub fn admit_invalidating(&self, cx: &mut Ctx<'_>, write: &Write<'_>, rule: SiteRule) -> KeyBefore {
         let Write { db, key, operation, .. } = *write;
         let state = cx.store.peek(key).map(state_of);
         let is_write = operation == KeyOperation::Write;
@@ -58,7 +86,7 @@ impl Sites {
             digest,
             tags_digest: 0,
             answers_lease: is_write && !cx.engine.features.loads(db, key.bytes) && answers_lease(cx, key),
-            rule: (false, 0),
+            rule,
         }
     }
 
@@ -68,7 +96,7 @@ impl Sites {
         let existed = before.state.is_some();
         let exists = commit.keys.entry(key).is_some();
         let is_change = match operation {
-            KeyOperation::Delete => !self.defer_deletion(commit, write, !existed),
+            KeyOperation::Delete => is_lock(before) || !self.defer_deletion(commit, write, !existed),
             KeyOperation::Expiry | KeyOperation::FieldExpiry if !existed => return self.note_lookup(commit, key.bytes),
             KeyOperation::Expiry | KeyOperation::FieldExpiry => {
                 end_fill(commit.keys.open_miss(key), None);
@@ -85,31 +113,45 @@ impl Sites {
         let is_deletion = operation == KeyOperation::Delete || existed && !exists;
         let writes_cross =
             || commit.engine.rules.with_rule(key.bytes, |rule| rule.policy.only_deletions_cross) != Some(true);
-        if is_change && (is_deletion || writes_cross()) {
-            let metadata = self.site.invalidated(name_of(db, key), key.place.slot, commit.keys.context().now_ms);
-            records::with_command(commit.engine, &metadata, record_also);
+        let crosses = is_change && (is_deletion || writes_cross());
+        let is_of_lock = follow_lock(commit, write, before, is_change);
+        if crosses {
+            self.queue_invalidation(commit, name_of(db, key), key.place.slot, is_of_lock);
         }
+    }
+
+    fn queue_invalidation(&self, commit: &Commit<'_, '_>, key: KeyName<'_>, slot: u16, is_lock: bool) {
+        let metadata = self.site.invalidated(key, slot, is_lock, commit.keys.context().now_ms);
+        records::with_command(commit.engine, &metadata, record_also);
     }
 
     /// Holds back a deletion that may be the start of a fill. Returns whether it did.
     fn defer_deletion(&self, commit: &mut Commit<'_, '_>, write: &Write<'_>, was_missing: bool) -> bool {
         let Write { db, key, .. } = *write;
         let now_ms = commit.keys.context().now_ms;
-        let may_fill = commit.command.is_some_and(|(session, _)| session.in_transaction())
-            && commit.keys.open_miss(key).is_some_and(|miss| miss.has_loads(now_ms));
-        if may_fill {
+        let Some((session, _)) = commit.command else { return false };
+        let Some(miss) = commit.keys.open_miss(key).filter(|miss| miss.has_loads(now_ms)) else { return false };
+        if session.in_transaction() {
             DEFERRED.with_borrow_mut(|deferred| {
                 deferred.entry((db, key.bytes.to_vec())).or_insert(was_missing);
             });
+            return true;
         }
-        may_fill
+        // A replica does not report which command has missed.
+        let may_be_collection = miss.may_be_collection || miss.has_load_of(0, now_ms);
+        let is_held = may_be_collection && self.held.hold(name_of(db, key), client_of(session), was_missing, now_ms);
+        if is_held {
+            let metadata = self.site.announce_invalidation(key.place.slot, now_ms);
+            records::with_command(commit.engine, &metadata, record_also);
+        }
+        is_held
     }
 
     /// Lets the deletions of a transaction or script cross that no fill has followed.
     pub fn send_deferred_deletions(&self, engine: &Engine) {
         for (db, name) in DEFERRED.take().into_keys() {
             let key = engine.store.key(&name);
-            let metadata = self.site.invalidated(name_of(db, key), key.place.slot, engine.clock.now_ms());
+            let metadata = self.site.invalidated(name_of(db, key), key.place.slot, false, engine.clock.now_ms());
             records::with_command(engine, &metadata, |words| {
                 engine.replication.record_unsolicited(&engine.store, key.place.stripe(), db, words)
             });
@@ -121,8 +163,11 @@ impl Sites {
         let Write { db, key, .. } = *write;
         let Some((session, command)) = commit.command else { return false };
         let name = session.in_transaction().then(|| (db, key.bytes.to_vec()));
-        let was_missing = DEFERRED.with_borrow(|deferred| deferred.get(name.as_ref()?).copied());
         let is_collection = command.group.is_on_collections();
+        let now_ms = commit.keys.context().now_ms;
+        let may_be_held = is_collection && before.state.is_none();
+        let held = if may_be_held { self.held.was_missing(name_of(db, key), client_of(session), now_ms) } else { None };
+        let was_missing = DEFERRED.with_borrow(|deferred| deferred.get(name.as_ref()?).copied()).or(held);
         let filler = Filler {
             client: client_of(session),
             was_missing: before.state.is_none() && was_missing != Some(false),
@@ -130,12 +175,16 @@ impl Sites {
             is_collection,
             adds_elements: is_collection && before.digest.is_some() && before.digest < collection_len(commit.keys, key),
             is_atomic: session.in_transaction(),
-            now_ms: commit.keys.context().now_ms,
+            now_ms,
         };
         let load_ms_max = commit.engine.rules.with_rule(key.bytes, |rule| rule.policy.lease_time.as_millis() as u64);
         let is_fill = commit.keys.open_miss(key).is_some_and(|miss| filler.is_fill(miss, load_ms_max.unwrap_or(0)));
         if is_fill && let Some(name) = name {
             DEFERRED.with_borrow_mut(|deferred| deferred.remove(&name));
+        }
+        if is_fill && held.is_some() {
+            self.held.cancel(name_of(db, key));
+            self.queue_invalidation(commit, NO_KEY, key.place.slot, false);
         }
         is_fill
     }
@@ -171,7 +220,14 @@ impl Sites {
             None if engine.store.is_replica() => engine.replication.read_misses.report(db, name),
             // The lease knows whether the client got nil, and has opened its load.
             None if has_leases && !command.group.is_on_collections() => {}
-            None => keys.open_load(key, rule, OpenLoad::new(client.unwrap_or(0), keys.context().now_ms)).fill = None,
+            None => {
+                let miss = keys.open_load(key, rule, OpenLoad::new(client.unwrap_or(0), keys.context().now_ms));
+                miss.fill = None;
+                miss.may_be_collection = !matches!(command.group, CommandGroup::String | CommandGroup::Memcached);
+                if miss.may_be_collection {
+                    self.held.note_read(name_of(db, key), client);
+                }
+            }
         }
     }
 

@@ -10,26 +10,29 @@ use crate::state::Sites;
 use larder_base::key_shape;
 use larder_engine::cache::InvalidationTarget;
 use larder_engine::{Engine, databases};
-use larder_rules::{Rule, SiteMode};
-use larder_sites::{Group, GroupTarget, KeyName, Keyspace, Metadata, OwnedKey, SiteRule};
+use larder_rules::{Rule, SiteMode, SiteRule, SiteWinner};
+use larder_sites::{Group, GroupTarget, KeyName, Keyspace, Metadata, OwnedKey};
 use larder_store::{AccessContext, DATABASES_USUAL, ExpiryMode, ExpiryPlan};
 use locked_key::SiteKey;
 pub use locked_key::{digest_of, holds_string, state_of};
 use std::cell::Cell;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// The `sites` rule of a key. Each site loads from its own origins, so their keys are never replicated.
 #[inline]
 pub fn rule_of(engine: &Engine, key: KeyName<'_>) -> Option<SiteRule> {
-    let (mode, prefix_len) = engine.rules.with_rule(key.name, |rule| (rule.policy.sites, rule.prefix.len() as u16))?;
-    let says_replicate = mode? == SiteMode::Replicate;
-    let is_replicated = says_replicate && !engine.features.loads(key.db.into(), key.name);
-    Some(SiteRule {
-        mode: if is_replicated { SiteMode::Replicate } else { SiteMode::Invalidate },
-        prefix_len,
-        says_replicate,
-    })
+    let mut rule = engine.rules.with_rule(key.name, |rule| {
+        let mode = rule.policy.sites?;
+        let deletion_wins = rule.policy.site_winner == Some(SiteWinner::Deletion);
+        let says_replicate = mode == SiteMode::Replicate;
+        Some(SiteRule { mode, prefix_len: rule.prefix.len() as u16, says_replicate, deletion_wins })
+    })??;
+    if rule.says_replicate && engine.features.loads(key.db.into(), key.name) {
+        rule.mode = SiteMode::Invalidate;
+    }
+    Some(rule)
 }
 
 /// Whether a group may have keys under a mode, where `None` stands for local keys.
@@ -93,6 +96,18 @@ impl Keyspace for SiteKeys<'_> {
     fn lock<'a>(&'a self, name: KeyName<'a>, is_wanted: impl FnOnce(u16) -> bool) -> Option<SiteKey<'a>> {
         let key = self.engine.store.key(name.name);
         (self.has_database(name.db) && is_wanted(key.place.slot)).then(|| SiteKey::lock(self, name.db.into(), key))
+    }
+
+    fn has_deletion_winner(&self) -> bool {
+        Sites::of(self.engine).has_deletion_winner.load(Relaxed)
+    }
+
+    fn is_empty(&self, slot: u16) -> bool {
+        self.engine.store.databases_in_slot(slot).is_empty()
+    }
+
+    fn has_lacked_room(&self) -> bool {
+        Sites::of(self.engine).has_lacked_room.load(Relaxed)
     }
 
     fn may_have(&self, group: Group<'_>, mode: SiteMode) -> bool {

@@ -7,13 +7,16 @@ pub mod cli;
 mod commands;
 mod filler;
 mod fills;
+mod held;
 mod info;
 mod keyspace;
 mod lifecycle;
 mod local_writes;
 mod monitoring;
+mod notes;
 mod records;
 mod report;
+mod rewrites;
 mod sender;
 mod state;
 

@@ -4,17 +4,16 @@
 //! change of role or rules computes this set again. Metadata is erased along with the keys of its slots.
 
 use crate::keyspace::SiteKeys;
+use crate::notes;
 use crate::state::Sites;
-use larder_base::files;
-use larder_config::AppendSync;
 use larder_engine::cluster::{ClusterView, SlotState};
 use larder_engine::feature::NodeEvent;
 use larder_engine::{Engine, databases};
-use larder_rules::SiteMode;
-use larder_sites::{Greeting, Site, VALUE_BYTES_MAX, Wire};
+use larder_rules::{SiteMode, SiteWinner};
+use larder_sites::{Greeting, Site, VALUE_BYTES_MAX};
 use larder_store::DATABASES_USUAL;
 use larder_wire::slot::SLOTS;
-use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering::Relaxed;
 
 pub fn handle(sites: &Sites, engine: &Engine, event: NodeEvent<'_>) {
     let site = &sites.site;
@@ -22,9 +21,14 @@ pub fn handle(sites: &Sites, engine: &Engine, event: NodeEvent<'_>) {
         NodeEvent::Created | NodeEvent::SettingsChanged => sites.apply_settings(&engine.settings),
         NodeEvent::RulesChanged(_) | NodeEvent::RoleSettled => serve(sites, engine, true),
         NodeEvent::Started { .. } => loaded(sites, engine),
-        NodeEvent::Stopped if !engine.store.is_replica() || engine.cluster.is_on() => stopped(site),
+        NodeEvent::Stopped if *sites.is_loaded.lock() && (!engine.store.is_replica() || engine.cluster.is_on()) => {
+            notes::write_stop(site)
+        }
         NodeEvent::VersionSeen(slot, version) => site.observe(slot, version.stamp),
-        NodeEvent::AtomicRunEnding => sites.send_deferred_deletions(engine),
+        NodeEvent::AtomicRunEnding => {
+            sites.send_deferred_deletions(engine);
+            sites.bury_removed_keys(engine);
+        }
         NodeEvent::MissedOnReplica { db, key } => sites.note_replica_miss(engine, db, key),
         NodeEvent::KeysReloaded => restart_links(sites, engine),
         NodeEvent::KeysDiscarded => {
@@ -65,6 +69,8 @@ fn summarize_rules(sites: &Sites, engine: &Engine) -> Vec<String> {
     let has = |mode| rules.iter().any(|rule| rule.policy.sites == Some(mode));
     let replicates = has(SiteMode::Replicate);
     sites.set_modes(replicates, has(SiteMode::Invalidate) || replicates && engine.features.loader.is_some());
+    let deletion_wins = rules.iter().any(|rule| rule.policy.site_winner == Some(SiteWinner::Deletion));
+    sites.has_deletion_winner.store(deletion_wins, Relaxed);
     let mut lines = Vec::new();
     for rule in rules.iter() {
         let outer = rule.prefix.split_last().and_then(|(_, shorter)| rules.find(shorter));
@@ -94,31 +100,9 @@ pub fn greeting(engine: &Engine, site: &Site, uses_tls: bool) -> Greeting {
     Greeting { addresses, value_bytes_max, ..site.greeting(engine.clock.now_ms()) }
 }
 
-/// The file that tells the next start that the node has stopped in an orderly way, and after which invalidations.
-fn stop_file(site: &Site) -> PathBuf {
-    format!("site-{}.stopped", site.names[0]).into()
-}
-
 /// Starts to serve once the node has loaded its files, or has found none. The caller does not hold the barrier.
 fn loaded(sites: &Sites, engine: &Engine) {
-    let site = &sites.site;
-    let path = stop_file(site);
-    let at_stop = std::fs::read(&path).ok().and_then(|bytes| Wire::take(&mut &bytes[..]).ok());
-    // A file that stays would vouch for the next run, too.
-    let at_stop =
-        at_stop.filter(|_| std::fs::remove_file(&path).and_then(|()| files::sync_folder(Path::new("."))).is_ok());
-    let has_all_writes = engine.settings.appendonly() && engine.settings.appendfsync() == AppendSync::Always;
-    site.loaded(at_stop.or_else(|| site.own_watermarks().filter(|_| has_all_writes)));
+    notes::load(&sites.site, engine);
     *sites.is_loaded.lock() = true;
     engine.barrier.run_exclusive(|| serve(sites, engine, true));
-}
-
-/// Notes an orderly stop, after the last command.
-fn stopped(site: &Site) {
-    if let Some(watermarks) = site.own_watermarks()
-        && let Err(error) = files::replace(&stop_file(site), &watermarks.to_bytes())
-    {
-        let file = stop_file(site);
-        tracing::warn!(%error, "cannot write {}: the next start counts as one after a crash", file.display());
-    }
 }

@@ -4,8 +4,8 @@
 //! Under `site-locks local`, a key that `NX` creates has a [local version](Version::local) until it is gone.
 
 use crate::keyspace::{SiteKeys, digest_of, holds_string, rule_of, state_of};
-use crate::records;
 use crate::state::Sites;
+use crate::{records, rewrites};
 use larder_base::digest;
 use larder_base::stamp::{Stamp, Version};
 use larder_commands::prelude::*;
@@ -14,7 +14,7 @@ use larder_engine::row::ArgType;
 use larder_engine::session::WriteCause;
 use larder_engine::write::{Commit, KeyBefore, Write, WriteSubscriber};
 use larder_operations::recording::record_version;
-use larder_rules::{SiteLocks, SiteMode, SiteWinner};
+use larder_rules::{SiteLocks, SiteMode, SiteRule, SiteWinner};
 use larder_sites::{Edit, Group, GroupTarget, KeyName, KeyState, KeyWrite, Keyspace};
 use larder_store::{ExpiryPlan, Key, LockedKeys, WriteTime};
 use std::cell::Cell;
@@ -22,7 +22,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 /// What the handler of the running command has said beyond its row.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum StatedIntent {
+pub enum StatedIntent {
     /// The result depends on the old value.
     Partial,
     /// It writes only a missing key.
@@ -31,8 +31,11 @@ enum StatedIntent {
 }
 
 thread_local! {
-    static STATED: Cell<Option<StatedIntent>> = const { Cell::new(None) };
+    pub static STATED: Cell<Option<StatedIntent>> = const { Cell::new(None) };
 }
+
+/// The most members that one message removes in other sites.
+const MEMBERS_MAX: usize = 1000;
 
 /// Longer strings are not compared with their old value.
 const COMPARED_LEN_MAX: usize = 1 << 20;
@@ -99,12 +102,18 @@ fn reads_destination(cx: &Ctx<'_>, key: Key<'_>) -> bool {
 
 /// The change of a TTL alone.
 fn ttl_edit(old: KeyState, expiry_ms: u64) -> Edit {
-    if expiry_ms < old.expiry_ms { Edit::OtherTtl } else { Edit::LongerTtl }
+    if expiry_ms < old.expiry_ms { Edit::Label } else { Edit::LongerTtl }
 }
 
 /// A whole write without tags.
 #[inline]
-fn key_write<'a>(keys: &LockedKeys<'_>, db: usize, key: Key<'a>, old: Option<KeyState>) -> KeyWrite<'a> {
+fn key_write<'a>(
+    keys: &LockedKeys<'_>,
+    db: usize,
+    key: Key<'a>,
+    rule: SiteRule,
+    old: Option<KeyState>,
+) -> KeyWrite<'a> {
     let now_ms = keys.context().now_ms;
     KeyWrite {
         key: name_of(db, key),
@@ -113,7 +122,7 @@ fn key_write<'a>(keys: &LockedKeys<'_>, db: usize, key: Key<'a>, old: Option<Key
         old,
         tags: &[],
         adds_tags: false,
-        deletion_wins: false,
+        rule,
         now_ms,
     }
 }
@@ -139,7 +148,7 @@ impl WriteSubscriber for Sites {
             miss.last_answer = None;
         }
         if rule.mode == SiteMode::Invalidate {
-            write.before = Some(self.admit_invalidating(cx, write));
+            write.before = Some(self.admit_invalidating(cx, write, rule));
             return Ok(());
         }
         check(cx.engine, key, operation)?;
@@ -158,7 +167,7 @@ impl WriteSubscriber for Sites {
             digest: may_touch.then(|| string_digest(&cx.store, key)).flatten(),
             tags_digest: tags_digest(&cx.store.tags(key)),
             answers_lease: false,
-            rule: (true, rule.prefix_len),
+            rule,
         });
         Ok(())
     }
@@ -166,10 +175,22 @@ impl WriteSubscriber for Sites {
     fn admit_intent(&self, cx: &Ctx<'_>, intent: Intent<'_>) -> Result<(), ErrorReply> {
         let rule = |key| rule_of(cx.engine, name_of(cx.session.db, key));
         let is_replicated = |key| begins_here(cx) && rule(key).is_some_and(|rule| rule.mode == SiteMode::Replicate);
+        let shrunk = |key, members, expiry_ms| {
+            let Some(rule) = rule(key) else { return };
+            let write = key_write(&cx.store, cx.session.db, key, rule, cx.store.entry(key).map(state_of));
+            self.site.shrunk(&write, members, expiry_ms);
+            self.wake_links();
+        };
         match intent {
             Intent::Create(_) => STATED.set(Some(StatedIntent::Creation)),
             Intent::Patch => STATED.set(Some(StatedIntent::Partial)),
             Intent::Operation(_, KeyOperation::Delete) => STATED.set(Some(StatedIntent::Deletion)),
+            Intent::RemoveMembers(key) if is_replicated(key) => {
+                for members in Vec::from_iter(cx.words.iter().skip(2)).chunks(MEMBERS_MAX) {
+                    shrunk(key, members.to_vec(), u64::MAX);
+                }
+            }
+            Intent::ExpireMissing(key, expiry_ms) if is_replicated(key) => shrunk(key, Vec::new(), expiry_ms),
             _ => {}
         }
         match intent {
@@ -204,23 +225,24 @@ impl WriteSubscriber for Sites {
         let edit =
             old.zip(expiry_ms).filter(|_| is_touch).map_or(Edit::Whole, |(old, expiry_ms)| ttl_edit(old, expiry_ms));
         let deletion_wins = winner == Some(SiteWinner::Deletion);
-        let version = self.site.written(&KeyWrite { edit, deletion_wins, ..key_write(keys, db, key, old) });
+        let rule = SiteRule { mode: SiteMode::Replicate, prefix_len: 0, says_replicate: true, deletion_wins };
+        let version = self.site.written(&KeyWrite { edit, ..key_write(keys, db, key, rule, old) });
         self.wake_links();
         (version, old.is_none())
     }
 
     fn admit_version(&self, cx: &Ctx<'_>, key: Key<'_>, version: Version) -> Option<Version> {
         let db = cx.session.db;
-        if !begins_here(cx)
-            || version.is_local()
-            || rule_of(cx.engine, name_of(db, key)).is_none_or(|rule| rule.mode != SiteMode::Replicate)
-        {
+        let Some(rule) = rule_of(cx.engine, name_of(db, key)) else { return Some(version) };
+        if !begins_here(cx) || version.is_local() || rule.mode != SiteMode::Replicate {
             return Some(version);
         }
         let tags = cx.store.tags(key);
         let tags = &Vec::from_iter(tags.iter().map(|tag| &tag[..]));
-        self.site
-            .restored(&KeyWrite { tags, ..key_write(&cx.store, db, key, cx.store.entry(key).map(state_of)) }, version)
+        self.site.restored(
+            &KeyWrite { tags, ..key_write(&cx.store, db, key, rule, cx.store.entry(key).map(state_of)) },
+            version,
+        )
     }
 
     #[inline]
@@ -257,6 +279,8 @@ impl WriteSubscriber for Sites {
         let keys = SiteKeys::new(engine);
         if begins_here(cx) && (keys.may_have(group, SiteMode::Replicate) || keys.may_have(group, SiteMode::Invalidate))
         {
+            // A write after the group's deletion is a new key.
+            self.bury_removed_keys(engine);
             let stale_ms = if let ExpiryPlan::Stale { keep_ms, .. } = plan { Some(keep_ms) } else { None };
             self.site.invalidate_group(&keys, group, stale_ms, engine.settings.site_flushes_cross(), |metadata| {
                 records::with_command(engine, metadata, record_addition)
@@ -277,17 +301,17 @@ impl Sites {
         if STATED.get() == Some(StatedIntent::Deletion) {
             write.operation = KeyOperation::Delete;
         }
-        match before.rule {
-            (true, prefix_len) => self.replicate(commit, &write, before, prefix_len),
-            (false, _) => self.invalidate(commit, &write, *before),
+        match before.rule.mode {
+            SiteMode::Replicate => self.replicate(commit, &write, before),
+            SiteMode::Invalidate => self.invalidate(commit, &write, *before),
         }
         self.wake_links();
     }
 
-    fn replicate(&self, commit: &mut Commit<'_, '_>, write: &Write<'_>, before: &KeyBefore, prefix_len: u16) {
+    fn replicate(&self, commit: &mut Commit<'_, '_>, write: &Write<'_>, before: &KeyBefore) {
         let Write { db, key, operation, .. } = *write;
         let old = before.state.map(|(version, expiry_ms)| KeyState { version, expiry_ms });
-        let mut change = key_write(commit.keys, db, key, old);
+        let mut change = key_write(commit.keys, db, key, before.rule, old);
         let takes_lock = || {
             (operation == KeyOperation::Lock || STATED.get() == Some(StatedIntent::Creation))
                 && locks_of(commit.engine, key) == Some(SiteLocks::Local)
@@ -299,12 +323,8 @@ impl Sites {
             change.edit = Edit::Partial;
         }
         let Some(new) = commit.keys.entry(key).map(state_of) else {
-            if commit.keys.open_miss(key).and_then(|miss| miss.last_answer).is_some_and(|answer| answer.is_discarded) {
-                change.edit = Edit::Discarded;
-            }
             if old.is_some() || operation == KeyOperation::Delete {
-                let metadata = self.site.deleted(&change, prefix_len);
-                metadata.iter().for_each(|metadata| records::with_command(commit.engine, metadata, record_also));
+                self.delete(commit, key, change);
             }
             return;
         };
@@ -313,26 +333,50 @@ impl Sites {
         let edit = match (if is_touch { KeyOperation::Expiry } else { operation }, old) {
             _ if !commit.is_changed && old == Some(new) => return,
             (KeyOperation::Expiry, Some(old)) => ttl_edit(old, new.expiry_ms),
-            (KeyOperation::FieldExpiry, Some(_)) => Edit::OtherTtl,
+            (KeyOperation::FieldExpiry, Some(_)) => Edit::Label,
             // It has only labelled the value.
-            (KeyOperation::Fill, Some(old)) if old.version == new.version => Edit::Partial,
+            (KeyOperation::Fill, Some(old)) if old.version == new.version => Edit::Label,
             _ => change.edit,
         };
+        change.edit = edit;
+        if let Some(removal) = rewrites::take(&change) {
+            change.old = removal.old;
+            change.edit = removal.edit;
+        }
         let tags = commit.keys.tags(key);
-        let version = self.site.written(&KeyWrite {
-            edit,
-            tags: &Vec::from_iter(tags.iter().map(|tag| &tag[..])),
-            adds_tags: !tags.is_empty() && tags_digest(&tags) != before.tags_digest,
-            deletion_wins: commit.engine.rules.with_rule(key.bytes, |rule| rule.policy.site_winner)
-                == Some(Some(SiteWinner::Deletion)),
-            ..change
-        });
+        change.adds_tags = !tags.is_empty() && tags_digest(&tags) != before.tags_digest;
+        let tags = Vec::from_iter(tags.iter().map(|tag| &tag[..]));
+        change.tags = &tags;
+        let version = self.site.written(&change);
         set_version(commit, write, version);
+        if let Some(metadata) = self.site.labeled(&change, version) {
+            records::with_command(commit.engine, &metadata, record_also);
+        }
+    }
+
+    /// Follows a command that has left a replicated key missing.
+    fn delete(&self, commit: &mut Commit<'_, '_>, key: Key<'_>, mut change: KeyWrite<'_>) {
+        if commit.keys.open_miss(key).and_then(|miss| miss.last_answer).is_some_and(|answer| answer.is_discarded) {
+            change.edit = Edit::Discarded;
+        } else if change.rule.deletion_wins
+            && let Some((session, command)) = commit.command
+        {
+            // A deletion with a condition is a logout, too.
+            if !command.group.is_on_collections() && change.old.is_none_or(|old| !old.version.is_fragment()) {
+                change.edit = Edit::Whole;
+            }
+            if session.in_transaction() {
+                return rewrites::defer(&change);
+            }
+        }
+        if let Some(metadata) = self.site.deleted(&change) {
+            records::with_command(commit.engine, &metadata, record_also);
+        }
     }
 }
 
 /// Stores the version of a key if that exists, also on replicas.
-fn set_version(commit: &mut Commit<'_, '_>, write: &Write<'_>, version: Version) {
+pub fn set_version(commit: &mut Commit<'_, '_>, write: &Write<'_>, version: Version) {
     let Write { db, key, .. } = *write;
     if commit.keys.entry(key).is_none_or(|entry| state_of(entry).version == version) {
         return;

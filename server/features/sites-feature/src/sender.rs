@@ -7,6 +7,7 @@ mod connection;
 mod watch;
 
 use crate::keyspace::SiteKeys;
+use crate::notes::UndeliveredNote;
 use crate::state::{PeerStatus, Sites};
 use connection::ContactError;
 use larder_engine::Engine;
@@ -91,6 +92,7 @@ async fn supervise(thread: &Rc<SiteThread>, peers: &[Rc<Peer>]) {
     let mut stopping_since: Option<Instant> = None;
     let sites = Sites::of(engine);
     let mut watch = SiteWatch::new();
+    let mut note = UndeliveredNote::default();
     spawn_local(sweep(thread.clone()));
     loop {
         if engine.replication.is_synced_with_upstream() {
@@ -101,11 +103,13 @@ async fn supervise(thread: &Rc<SiteThread>, peers: &[Rc<Peer>]) {
             if is_loaded && !engine.store.is_replica() {
                 thread.site().publish_readiness(keys);
             }
+            sites.send_held_deletions(engine, keys);
             thread.links.borrow_mut().maintain(thread.site(), keys)
         });
         // Pauses end, and progress becomes due.
         sites.wake_links();
         watch.step(engine, &mut reports);
+        note.step(thread.site(), &reports).await;
         let is_drained = reports.iter().all(|report| report.queue_bytes == 0 || report.unlinked_slots > 0);
         if stopping_since.is_some_and(|since| is_drained || since.elapsed() > DRAIN_MAX) {
             return;

@@ -1,5 +1,6 @@
 //! What the threads of a node share about its site.
 
+use crate::held::HeldDeletions;
 use larder_config::{Config, LiveSettings};
 use larder_engine::Engine;
 use larder_rules::SiteMode;
@@ -52,6 +53,9 @@ pub struct Sites {
     pub site: Site,
     has_replicating_rules: AtomicBool,
     has_invalidating_rules: AtomicBool,
+    /// Whether any rule has `site-winner deletion`.
+    pub has_deletion_winner: AtomicBool,
+    pub held: HeldDeletions,
     /// Whether the node has evicted a replicated key, or had no room for one.
     pub has_lacked_room: AtomicBool,
     /// Whether the node has loaded its files. Held while the site follows a change of slots or rules.
@@ -74,6 +78,8 @@ impl Sites {
             site: Site::new(names, RandomState::new().hash_one(0), SLOTS),
             has_replicating_rules: false.into(),
             has_invalidating_rules: false.into(),
+            has_deletion_winner: false.into(),
+            held: HeldDeletions::default(),
             has_lacked_room: false.into(),
             is_loaded: false.into(),
             sweep_due: Notify::new(),

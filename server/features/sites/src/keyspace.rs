@@ -3,7 +3,7 @@
 use crate::messages::{Group, GroupTarget, KeyName, KeyState, Value};
 use crate::metadata::Metadata;
 use larder_base::key_shape;
-use larder_rules::SiteMode;
+use larder_rules::{SiteMode, SiteRule};
 use std::ops::Range;
 
 /// Neighbouring slots that share a lock, here and in the store.
@@ -26,15 +26,6 @@ impl OwnedKey {
     }
 }
 
-/// The `sites` rule of a key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SiteRule {
-    pub mode: SiteMode,
-    pub prefix_len: u16,
-    /// Whether the rule says `replicate`. The mode differs for a key that the node loads itself.
-    pub says_replicate: bool,
-}
-
 /// The keys of a primary. Its slots and rules stay the same while a value of this type exists.
 pub trait Keyspace {
     type Locked<'a>: LockedKey
@@ -49,6 +40,15 @@ pub trait Keyspace {
 
     /// Locks a key if `is_wanted` accepts its slot. One key is locked at a time.
     fn lock<'a>(&'a self, key: KeyName<'a>, is_wanted: impl FnOnce(u16) -> bool) -> Option<Self::Locked<'a>>;
+
+    /// Whether any rule has `site-winner deletion`.
+    fn has_deletion_winner(&self) -> bool;
+
+    /// Whether a slot has no keys at all.
+    fn is_empty(&self, slot: u16) -> bool;
+
+    /// Whether the node has evicted a replicated key since it started, or had no room for one.
+    fn has_lacked_room(&self) -> bool;
 
     /// Whether a group may have keys under a mode.
     fn may_have(&self, group: Group<'_>, mode: SiteMode) -> bool;
@@ -130,8 +130,8 @@ pub trait LockedKey {
     /// Passes the value to `visit`, and releases the key.
     fn read(self, visit: impl FnOnce(Value<'_>));
 
-    /// Whether storing the key would most likely displace another replicated one, or fail.
-    fn lacks_room(&self) -> bool;
+    /// Whether storing the key would most likely displace another one, or fail.
+    fn is_nearly_full(&self) -> bool;
 
     /// Replaces the value. Returns `false` if the node cannot hold it.
     fn store(&mut self, state: KeyState, value: &Value<'_>) -> bool;
@@ -140,7 +140,10 @@ pub trait LockedKey {
     /// `false` if the two are no collections of one type.
     fn extend(&mut self, state: KeyState, value: &Value<'_>, is_earlier: bool) -> bool;
 
-    /// Changes the expiry and the revision.
+    /// Removes members of a collection, which then has this state or is gone. Returns `false` if it has none of them.
+    fn remove_members(&mut self, state: KeyState, members: &[&[u8]]) -> bool;
+
+    /// Changes the expiry and the version.
     fn set_state(&mut self, state: KeyState);
 
     /// Removes the value, even a stale one, and ends the lease.

@@ -27,7 +27,7 @@ mod watermarks;
 mod writes;
 
 pub use codec::{Malformed, Tail, Wire};
-pub use keyspace::{Keyspace, LockedKey, OwnedKey, SiteRule};
+pub use keyspace::{Keyspace, LockedKey, OwnedKey};
 pub use link::{Batch, Link};
 pub use links::{LinkReport, Links, Mismatch};
 pub use messages::{Greeting, Group, GroupTarget, KeyName, KeyState, PROTOCOL, Value};

@@ -66,11 +66,12 @@ pub struct Batch {
     count: u64,
     /// The digests and offers of a sync.
     questions: usize,
-    has_fragment: bool,
+    /// Whether the receiver may combine one of its values with an older one, which must not be deleted by then.
+    follows_deletions: bool,
     /// The values whose last pieces it has.
     assembled: Vec<(OwnedKey, WaitingValue)>,
-    /// The inherited watermarks that it asks the receiver to check.
-    checked: Vec<(Range<u16>, Stamp)>,
+    /// The slots whose inherited watermarks it asks the receiver to check, each with its entry in [`Link::shared`].
+    checked: Vec<(u16, u64)>,
     /// The Unix time up to which it empties the queues.
     covers_ms: Option<u64>,
 }
@@ -115,6 +116,8 @@ pub struct Link {
     pub(crate) invalidation_offset: u64,
     /// For each slot, the offset before which its invalidations need not be sent.
     invalidations_from: Vec<u64>,
+    /// [`Batch::checked`] of the answered batches. The next greeting shows whether the receiver has skipped them.
+    checked: Vec<(u16, u64)>,
     to_resume: BTreeSet<u16>,
     to_request: BTreeSet<u16>,
     bulk: BulkLane,
@@ -167,6 +170,11 @@ impl Link {
         }
         self.greeting = greeting;
         self.follow_tenures(site);
+        for (slot, tenures) in self.checked.drain(..) {
+            if self.shared[usize::from(slot)] == tenures {
+                site.watermarks.lock().slots[usize::from(slot)].unchecked &= !(1 << self.peer);
+            }
+        }
         if !self.has_slots() && self.written == 0 {
             // A receiver that has become a replica would refuse them forever.
             self.unanswered.clear();
@@ -179,10 +187,12 @@ impl Link {
         if !self.has_slots() {
             return;
         }
-        site.watermarks.lock().has_linked = true;
+        site.publish(keys, &site.watermark(self.peer, 0..0, Stamp::NONE));
         let history = &self.greeting.history;
         site.clock.sequence.raise(history.mark);
-        history.eras.iter().for_each(|&(db, stamp)| site.publish(keys, &Metadata::Era { db, stamp }));
+        for &(db, stamp) in &history.eras {
+            site.publish(keys, &Metadata::Era { db, stamp });
+        }
         // A new site stays new for this node, even once another of its shards has taken part in a release.
         let is_known = std::mem::replace(&mut self.is_greeted, true);
         site.publish(keys, &Metadata::Members { members: history.members & !(u32::from(is_known) << site.number) });
@@ -354,10 +364,10 @@ impl Link {
         if batch.changes.is_empty() {
             return;
         }
-        if batch.has_fragment {
-            // It must not be added to a value that was deleted before.
-            let [_, end] = site.queue_ends();
-            while self.deletion_offset < end {
+        if batch.follows_deletions {
+            let [_, deletions] = site.queue_ends();
+            let invalidations = site.watermarks.lock().queue.end();
+            while self.deletion_offset < deletions || self.invalidation_offset < invalidations {
                 self.send_urgent(site, keys);
             }
         }

@@ -60,6 +60,13 @@ pub struct LinkReport {
     pub is_mutual: bool,
 }
 
+impl LinkReport {
+    /// Whether changes wait for longer than a working link takes.
+    pub fn is_late(&self) -> bool {
+        self.unlinked_slots > 0 || self.lag_ms > self.round_trip_ms + 500
+    }
+}
+
 /// The links of a node, by the id of their receiver.
 #[derive(Default)]
 pub struct Links {
@@ -112,7 +119,6 @@ impl Links {
             }
         }
         self.settle(site, keys);
-        site.clear_faded_slots(keys);
         let reports: Vec<LinkReport> = (1..site.names.len()).map(|peer| self.report(site, peer, now_ms)).collect();
         self.by_node.retain(|_, link| {
             let may_return = reports[link.peer - 1].unlinked_slots > 0 && now_ms < link.delivered_ms + KEPT_MS;

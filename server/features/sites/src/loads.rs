@@ -9,10 +9,11 @@
 //! that site takes it back. It does not ask which writes were loads: a value under a rule with leases can be loaded again.
 
 use crate::horizons::Horizon;
-use crate::keyspace::LockedKey;
+use crate::keyspace::{Keyspace, LockedKey};
 use crate::messages::{KeyName, KeyState};
 use crate::metadata::{Tombstone, TombstoneKind};
 use crate::site::{ALL_SITES, Site};
+use crate::writes::written_ms;
 use larder_base::stamp::Stamp;
 
 /// A deletion or an invalidation of a group, which the node had not known.
@@ -25,7 +26,13 @@ pub struct Purge {
 
 impl Site {
     /// Removes a value from all sites if this one has written it between a purge and its arrival, soon enough for an older load.
-    pub(crate) fn take_back_load(&self, key: KeyName<'_>, locked: &mut impl LockedKey, purge: Purge) {
+    pub(crate) fn take_back_load(
+        &self,
+        keys: &impl Keyspace,
+        key: KeyName<'_>,
+        locked: &mut impl LockedKey,
+        purge: Purge,
+    ) {
         let Some(KeyState { version, .. }) = locked.state() else { return };
         let slot = locked.slot();
         let is_concurrent = version.stamp.site() == self.number
@@ -37,8 +44,8 @@ impl Site {
         if !is_concurrent || is_repeated || version.is_fragment() {
             return;
         }
-        if version.stamp.unix_ms() - purge.stamp.unix_ms() < locked.load_ms_max() {
-            let kind = TombstoneKind { is_deletion: false, is_binding: true, prefix_len: 0 };
+        if written_ms(keys, key, version) - purge.stamp.unix_ms() < locked.load_ms_max() {
+            let kind = TombstoneKind { is_binding: true, ..TombstoneKind::default() };
             let metadata = self.bury(Tombstone { key, slot, kind, bound: version.beyond_revisions() }, ALL_SITES);
             locked.withdraw();
             if let Some(metadata) = metadata {

@@ -1,12 +1,15 @@
 //! What nodes of different sites send each other.
 
-use crate::codec::{wire_enum, wire_struct};
+use crate::codec::{Tail, wire_enum, wire_struct};
 use crate::metadata::{GroupTombstone, Metadata, Tombstone};
 use larder_base::stamp::{Stamp, Version};
 use std::ops::Range;
 
 /// The version of these messages.
 pub const PROTOCOL: u8 = 1;
+
+/// How many kinds of [`Change`] this version knows. `3ac0d07` does not tell, and lacks the last two.
+pub const CHANGES_KNOWN: u8 = 16;
 
 /// A key of a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -139,6 +142,20 @@ pub enum Change<'a> {
         state: KeyState,
         digest: u64,
     },
+    /// An `Invalidate` for taking, renewing or freeing a lock. It spares a lock of the receiver.
+    LockChanged {
+        key: KeyName<'a>,
+        slot: u16,
+        stamp: Stamp,
+    },
+    /// Takes members or time from a replicated value that the sender lacks, unless it was written after `stamp`.
+    Shrink {
+        key: KeyName<'a>,
+        slot: u16,
+        stamp: Stamp,
+        members: Vec<&'a [u8]>,
+        expiry_ms: u64,
+    },
 }
 wire_enum!(Change<'a> {
     0 => Put { key, state, value },
@@ -154,6 +171,8 @@ wire_enum!(Change<'a> {
     11 => Compare { slots, digest },
     12 => Progress { progress, epoch, request },
     13 => OptionalOffer { key, state, digest },
+    14 => LockChanged { key, slot, stamp },
+    15 => Shrink { key, slot, stamp, members, expiry_ms },
 });
 
 impl Change<'_> {
@@ -173,7 +192,7 @@ impl Change<'_> {
 pub struct ValueContext {
     /// Whether the sender has ruled out the receiver's [`Answer::Outdated`].
     pub is_confirmed: bool,
-    /// For a fragment, the sender's settled horizon.
+    /// The sender's settled horizon, if the receiver may combine the value with an older one. Its tombstones came first.
     pub settled: Stamp,
 }
 wire_struct!(ValueContext { is_confirmed, settled });
@@ -193,7 +212,7 @@ wire_struct!(Progress { mark, applied });
 pub enum Answer<'a> {
     /// The receiver needs the value of an offered key.
     Want { key: KeyName<'a> },
-    /// The receiver has seen an invalidation that the sender's own site has lost in a failover.
+    /// The receiver has seen an invalidation that the sender has lost in a crash or failover.
     Ahead { slot: u16, watermark: Stamp },
     /// The sender's value is deleted.
     Deleted { tombstone: Tombstone<'a> },
@@ -250,6 +269,7 @@ pub struct Greeting {
     /// The other nodes of its site.
     pub addresses: Vec<(String, u16)>,
     pub history: SiteHistory,
+    pub changes_known: Tail<u8>,
 }
 wire_struct!(Greeting {
     names,
@@ -262,7 +282,8 @@ wire_struct!(Greeting {
     rules_digest,
     value_bytes_max,
     addresses,
-    history
+    history,
+    changes_known
 });
 
 /// What a node tells of the sites' common past. `horizons.rs` explains the fields.

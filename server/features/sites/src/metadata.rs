@@ -130,19 +130,23 @@ pub struct TombstoneKind {
     pub is_deletion: bool,
     /// Whether it stands for a change of this site that others may lack. Only those remove keys after they are forgotten.
     pub is_binding: bool,
+    /// Whether it stands only for writes. Under `site-winner deletion`, a later write of an older value then outlasts it.
+    pub is_of_write: bool,
     /// The length of the prefix of the key's rule, or 0.
     pub prefix_len: u16,
 }
 
-/// Earlier versions have only the length here.
+/// The flags take the highest bits of the length.
 impl Wire<'_> for TombstoneKind {
     fn put(&self, out: &mut Vec<u8>) {
-        (u16::from(self.is_deletion) << 15 | u16::from(self.is_binding) << 14 | self.prefix_len.min(0x3fff)).put(out);
+        let flags = u16::from(self.is_deletion) << 2 | u16::from(self.is_binding) << 1 | u16::from(self.is_of_write);
+        (flags << 13 | self.prefix_len.min(0x1fff)).put(out);
     }
 
     fn take(input: &mut &[u8]) -> Result<Self, Malformed> {
         let bits = u16::take(input)?;
-        Ok(TombstoneKind { is_deletion: bits >> 15 == 1, is_binding: bits >> 14 & 1 == 1, prefix_len: bits & 0x3fff })
+        let [is_deletion, is_binding, is_of_write] = [15, 14, 13].map(|bit| bits >> bit & 1 == 1);
+        Ok(TombstoneKind { is_deletion, is_binding, is_of_write, prefix_len: bits & 0x1fff })
     }
 }
 

@@ -3,11 +3,11 @@
 //! Lock order: the sweep, a key, tombstones or groups, and then any one other lock of [`Site`].
 
 use crate::clock::{Clock, SharedStamp};
-use crate::codec::{Wire, wire_enum};
+use crate::codec::{Tail, Wire, wire_enum};
 use crate::groups::GroupTombstones;
 use crate::horizons::{Horizon, Horizons};
 use crate::keyspace::Keyspace;
-use crate::messages::{Change, Greeting, GroupTarget, KeyName, SiteHistory, ranges, runs};
+use crate::messages::{CHANGES_KNOWN, Change, Greeting, GroupTarget, KeyName, SiteHistory, ranges, runs};
 use crate::metadata::{GroupTombstone, Metadata, Tombstone};
 use crate::receive::SenderState;
 use crate::sweep::Sweep;
@@ -91,7 +91,7 @@ pub struct Site {
     pub names: Vec<String>,
     /// By the index of the name.
     pub counters: Vec<SiteCounters>,
-    /// Keys that were removed, or given a short TTL, because a deletion of them may have been lost.
+    /// Keys that were removed because a lost deletion or invalidation may have concerned them.
     pub dropped: AtomicU64,
     /// Changes that were too large to send.
     pub oversized: AtomicU64,
@@ -103,6 +103,8 @@ pub struct Site {
     pub(crate) horizons: Horizons,
     /// Values with a higher stamp need no look at the groups.
     pub(crate) highest_group: SharedStamp,
+    /// The Unix time of the last [`Change::Shrink`]. Revisions are later, so that a repeated one spares their members.
+    pub(crate) shrunk_ms: AtomicU64,
     pub(crate) sweep: Mutex<Sweep>,
     pub(crate) tombstones: Tombstones,
     pub(crate) groups: Mutex<GroupTombstones>,
@@ -141,6 +143,7 @@ impl Site {
             clock: Clock::new(slots, digest::of(&node.to_bytes())),
             horizons: Horizons::new(slots),
             highest_group: SharedStamp::default(),
+            shrunk_ms: 0.into(),
             sweep: Mutex::default(),
             deletions: Mutex::default(),
             tombstones: Tombstones::new(slots),
@@ -183,6 +186,11 @@ impl Site {
         (self.tombstones.count.load(Relaxed), self.tombstones.forgotten.load(Relaxed))
     }
 
+    /// Grows at each start of serving, and about once a second while keys change.
+    pub fn mark(&self) -> Stamp {
+        self.horizons.mark.get()
+    }
+
     pub(crate) fn serves_slots(&self) -> bool {
         !self.tenures().runs.is_empty()
     }
@@ -210,6 +218,7 @@ impl Site {
                 members: self.horizons.members.load(Relaxed),
                 has_caught_up: self.has_caught_up(),
             },
+            changes_known: Tail(Some(CHANGES_KNOWN)),
             ..Greeting::default()
         }
     }
@@ -309,32 +318,33 @@ impl Site {
         let delivered_ms = settled_ms.filter(|ms| *ms <= keys.now_ms()).unwrap_or(0);
         horizons.delivered_ms.store(delivered_ms.saturating_sub(clock.difference_max_ms.load(Relaxed)), Relaxed);
         horizons.settled_ms.store(0, Relaxed);
-        horizons.delivered.iter().for_each(|mark| mark.set(Stamp::NONE));
+        for mark in &horizons.delivered {
+            mark.set(Stamp::NONE);
+        }
         self.note_shared(clock.highest.get());
-        slots
-            .iter()
-            .map(|slot| usize::from(*slot))
-            .for_each(|slot| horizons.inherited[slot].set(clock.by_slot[slot].get()));
+        for &slot in slots {
+            horizons.inherited[usize::from(slot)].set(clock.by_slot[usize::from(slot)].get());
+        }
         // While the clock is behind the sequence, two starts from the same file would otherwise take the same stamps.
         clock
             .sequence
             .raise(clock.sequence.get().max(clock.highest.get()).scattered(digest::of(&self.node.to_bytes())));
         let stamp = clock.next_in_sequence(keys.now_ms(), self.number);
         self.publish_mark(keys, stamp);
-        if !horizons.is_intact.swap(true, Relaxed) {
-            self.publish(
-                keys,
-                &Metadata::Horizon { horizon: Horizon::Crashed, slots: ranges(slots.iter().copied()), stamp },
-            );
+        let has_crashed = !horizons.is_intact.swap(true, Relaxed);
+        if has_crashed {
+            let slots = ranges(slots.iter().copied());
+            self.publish(keys, &Metadata::Horizon { horizon: Horizon::Crashed, slots, stamp });
         }
-        if self.watermarks.lock().is_suspect {
-            // The file may be older than their release. They would then delete all that was written since.
+        if has_crashed && self.watermarks.lock().noted.is_some() {
+            // Tombstones from a wrong clock may have been released since the file. They would delete all later writes.
             self.publish(keys, &Metadata::DiscardAhead { now_ms: keys.now_ms() });
         }
-        self.take_over_watermarks(keys, slots);
+        self.take_over_watermarks(keys, slots, stamp);
         if horizons.is_primary_catching_up.load(Relaxed) {
             // The last owner of the slots had not caught up.
-            [&horizons.has_caught_up, &horizons.is_alone].into_iter().for_each(|flag| flag.store(false, Relaxed));
+            horizons.has_caught_up.store(false, Relaxed);
+            horizons.is_alone.store(false, Relaxed);
         }
         self.publish_readiness(keys);
     }
@@ -345,20 +355,20 @@ impl Site {
         for &slot in slots {
             self.horizons.erase(slot);
             self.clock.by_slot[usize::from(slot)].set(Stamp::NONE);
-        }
-        for watermarks in &mut self.watermarks.lock().by_site {
-            slots.iter().for_each(|slot| watermarks[usize::from(*slot)] = Stamp::NONE);
+            for watermarks in &mut self.watermarks.lock().by_site {
+                watermarks[usize::from(slot)] = Stamp::NONE;
+            }
         }
         if slots.len() == usize::from(self.slots) {
             *self.groups.lock() = GroupTombstones::default();
-            self.watermarks.lock().is_suspect = false;
+            self.watermarks.lock().noted = None;
             self.horizons.is_primary_catching_up.store(false, Relaxed);
         }
     }
 
     /// The node follows a primary, and has all but its last changes.
     pub fn follows_primary(&self) {
-        self.watermarks.lock().is_suspect = false;
+        self.watermarks.lock().noted = None;
         self.horizons.is_intact.store(false, Relaxed);
         self.horizons.has_caught_up.store(true, Relaxed);
     }

@@ -23,8 +23,8 @@ pub struct Sweep {
     groups: [GroupTombstones; 2],
     next: u16,
     slots_left: u16,
-    /// [`Purge::arrived`] of the latest of these groups.
-    arrived: Stamp,
+    /// Of the groups that were news: the lowest stamp, and the last arrival.
+    news: Option<Purge>,
     tags: VecDeque<LargeTag>,
 }
 
@@ -63,7 +63,10 @@ impl Site {
             let mut sweep = self.sweep.lock();
             sweep.groups[0].add(tombstone, usize::MAX, || self.horizons.mark.get());
             sweep.slots_left = self.slots;
-            sweep.arrived = sweep.arrived.max(arrived);
+            if arrived != Stamp::NONE {
+                let stamp = sweep.news.map_or(tombstone.stamp, |news| news.stamp.min(tombstone.stamp));
+                sweep.news = Some(Purge { stamp, arrived });
+            }
         }
     }
 
@@ -86,7 +89,9 @@ impl Site {
             for key in keys.members(tombstone.group, SiteMode::Replicate, first..first + SLOTS_PER_STRIPE, work) {
                 let is_wanted =
                     |slot| tenures.serves(slot) && tombstone.slots.iter().any(|slots| slots.contains(&slot));
-                self.remove_member(keys, &key, is_wanted, arrived, |_| tombstone.stamp);
+                self.remove_member(keys, &key, is_wanted, Some(Purge { stamp: tombstone.stamp, arrived }), |_| {
+                    tombstone.stamp
+                });
             }
         }
         None
@@ -124,14 +129,14 @@ impl Site {
             };
             for (_, key) in keys.select(slot, &mut work, is_member) {
                 let is_wanted = |slot| tenures.serves(slot);
-                self.remove_member(keys, &key, is_wanted, sweep.arrived, |value| bound(key.borrowed(), value));
+                self.remove_member(keys, &key, is_wanted, sweep.news, |value| bound(key.borrowed(), value));
             }
             work += 1;
             sweep.slots_left -= 1;
             sweep.next = (slot + 1) % self.slots;
             if sweep.slots_left == 0 {
                 sweep.groups = Default::default();
-                sweep.arrived = Stamp::NONE;
+                sweep.news = None;
             } else if sweep.next == 0 {
                 sweep.groups[1] = std::mem::take(&mut sweep.groups[0]);
             }
@@ -144,7 +149,7 @@ impl Site {
         keys: &impl Keyspace,
         key: &OwnedKey,
         is_wanted: impl FnOnce(u16) -> bool,
-        arrived: Stamp,
+        news: Option<Purge>,
         bound: impl FnOnce(&Value<'_>) -> Stamp,
     ) {
         let Some(mut locked) = keys.lock(key.borrowed(), is_wanted) else { return };
@@ -152,8 +157,8 @@ impl Site {
         let stamp = locked.with_labels(bound);
         if state.version.stamp < stamp {
             self.discard(key.borrowed(), &mut locked);
-        } else {
-            self.take_back_load(key.borrowed(), &mut locked, Purge { stamp, arrived });
+        } else if let Some(news) = news.filter(|news| news.stamp <= stamp) {
+            self.take_back_load(keys, key.borrowed(), &mut locked, Purge { stamp, ..news });
         }
     }
 }

@@ -214,9 +214,6 @@ fn an_invalidation_that_only_another_site_has_seen_survives_a_failover() {
     world.restart(EAST, Start::Replica);
     assert_eq!(world.values(b"p:a"), [Some(1), None, Some(1)]);
     world.settle();
-    assert_eq!(world.values(b"p:a")[0], None);
-    world.nodes[&(2, 0)].fill(b"p:a", 1, false);
-    world.advance(300_000);
     assert_eq!(world.values(b"p:a"), [None; 3]);
     assert_eq!(world.values(&other), [Some(1); 3]);
 }

@@ -193,6 +193,14 @@ impl Tombstones {
         doubt.map(|filter| Verdict::Doubtful { is_binding: filter == 1 })
     }
 
+    /// The tombstone of a key, unless it is released or forgotten.
+    pub fn get<'a>(&self, key: KeyName<'a>, slot: u16) -> Option<Tombstone<'a>> {
+        match self.verdict(key, slot, Version::default())? {
+            Verdict::Deleted(tombstone) => Some(tombstone),
+            Verdict::Doubtful { .. } => None,
+        }
+    }
+
     /// Whether the site has most likely deleted a key, and forgotten the tombstone.
     pub fn has_forgotten_deletion(&self, key: KeyName<'_>, slot: u16) -> bool {
         let is_in =
@@ -225,6 +233,7 @@ impl Tombstones {
                 return false;
             }
             kind.is_binding |= old.is_some_and(|old| old.kind.is_binding);
+            kind.is_of_write &= old.is_none_or(|old| old.kind.is_of_write);
             let stored = StoredTombstone { bound, added: on_news().max(bound.stamp), slot, kind };
             if stripe.by_key.insert(stripe.encoded[..].into(), stored).is_none() {
                 stripe.bytes += stripe.encoded.len() + OVERHEAD_BYTES;

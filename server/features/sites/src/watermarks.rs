@@ -1,79 +1,73 @@
-//! Which invalidations each slot reflects, and the queue of the node's own.
+//! Numbered invalidations, for the keys under `sites invalidate`.
 //!
-//! Keys under `sites invalidate` have no stamps. Instead, a slot has a **watermark** for each site: the stamp of that site's last
-//! invalidation that was applied to it. Watermarks travel with the keys. When a link starts to serve a slot, the sender names the
-//! last invalidation that it cannot send again. A receiver with a lower watermark has missed something, and clears the slot.
+//! These keys have no versions. Instead, each invalidation has a number, which is a stamp of its site's sequence. A slot has
+//! a **watermark** for each site: the number of that site's last invalidation in it. Watermarks travel with the keys.
 //!
-//! After a crash, a node cannot know its last invalidations, and **assumes** one for each slot. Its stamp has no site, and is odd
-//! if the site is known to have invalidated anything. Only then do receivers act: they let their keys expire slot by slot.
+//! When a link starts to serve a slot, the sender names the last invalidation that it cannot send again. If the receiver's
+//! watermark is lower, that invalidation is lost, and the receiver clears the slot. Nothing else makes it drop a key.
 
 use crate::codec::Wire;
+use crate::horizons::Horizon;
 use crate::keyspace::{Keyspace, LockedKey};
-use crate::messages::{Change, KeyName, KeyState, ranges, runs};
+use crate::messages::{Change, KeyName, runs};
 use crate::metadata::Metadata;
 use crate::site::{ALL_SITES, OWN, Site};
 use larder_base::change_log::ChangeLog;
-use larder_base::digest;
 use larder_base::stamp::Stamp;
 use larder_rules::SiteMode;
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The TTLs of keys that an assumed invalidation may concern. Their spread protects the database.
-const FADE_MS: Range<u64> = 10_000..300_000;
-
-/// What the queue has for one slot.
+/// What the node knows about a slot since it has taken it over.
 #[derive(Clone, Copy, Default)]
 pub struct QueuedSlot {
     /// The last invalidation that is not in the queue.
     pub base: Stamp,
-    /// The end of the queue when the node took the slot over.
+    /// The end of the queue at the start.
     pub since: u64,
-    /// The node's own watermark at that time.
+    /// The last invalidation of the slot's earlier owners in this site. The keys also reflect all after `complete_since`.
     pub inherited: Stamp,
+    pub complete_since: Stamp,
+    pub follows_crash: bool,
     /// A bit for each site that has not yet compared `inherited` with its watermark.
     pub unchecked: u8,
+    /// The Unix time of the start, if the slot had no keys then. No earlier invalidation concerns its keys.
+    pub empty_at_ms: Option<u64>,
 }
 
 /// The watermarks and the queue, which change together.
+#[derive(Default)]
 pub struct Watermarks {
     /// By site and slot. The node's own site comes first.
     pub by_site: Vec<Vec<Stamp>>,
     pub slots: Vec<QueuedSlot>,
     /// Encoded [`Change`]s.
     pub queue: ChangeLog<Vec<u8>>,
-    /// Whether the own watermarks are from a file that may lack the last invalidations.
-    pub is_suspect: bool,
-    /// A bit for each site that is known to have invalidated anything.
-    pub active: u8,
+    /// The own watermarks that the node has noted on disk. `Some` from loading its files until it serves their keys.
+    pub noted: Option<Vec<Stamp>>,
     /// Whether the site has had a link.
     pub has_linked: bool,
-    /// The Unix times at which slots are to be cleared.
-    fading: BTreeMap<u16, u64>,
+}
+
+/// Whether a watermark stands for an invalidation. Those without a site are the guesses that `3ac0d07` makes at each start.
+pub fn is_invalidation(watermark: Stamp) -> bool {
+    watermark != Stamp::NONE && watermark.site() != Stamp::NO_SITE
 }
 
 impl Watermarks {
     pub fn new(sites: usize, slots: u16) -> Watermarks {
-        Watermarks {
-            by_site: vec![vec![Stamp::NONE; slots.into()]; sites],
-            slots: vec![QueuedSlot::default(); slots.into()],
-            queue: ChangeLog::default(),
-            is_suspect: false,
-            active: 0,
-            has_linked: false,
-            fading: BTreeMap::new(),
-        }
+        let by_site = vec![vec![Stamp::NONE; slots.into()]; sites];
+        Watermarks { by_site, slots: vec![QueuedSlot::default(); slots.into()], ..Watermarks::default() }
     }
 
-    /// Returns whether any watermark has risen.
+    /// Returns whether that is news. Any watermark of another site, even for no slots, shows that there has been a link.
     pub fn raise(&mut self, site: usize, slots: Range<u16>, stamp: Stamp) -> bool {
-        self.active |= u8::from(stamp != Stamp::NONE && (stamp.site() != Stamp::NO_SITE || stamp.is_odd())) << site;
-        self.has_linked |= site != OWN;
-        let watermarks = self.by_site[site].get_mut(slots.start.into()..slots.end.into()).unwrap_or_default();
-        watermarks.iter_mut().fold(false, |has_risen, watermark| {
-            has_risen | (std::mem::replace(watermark, stamp.max(*watermark)) < stamp)
-        })
+        let mut is_news = site != OWN && !std::mem::replace(&mut self.has_linked, true);
+        for watermark in self.by_site[site].get_mut(slots.start.into()..slots.end.into()).unwrap_or_default() {
+            is_news |= *watermark < stamp;
+            *watermark = stamp.max(*watermark);
+        }
+        is_news
     }
 
     pub fn push(&mut self, change: &Change<'_>, budget: usize) {
@@ -88,8 +82,9 @@ impl Watermarks {
             let mut groups: Vec<(Vec<Range<u16>>, Stamp)> = Vec::new();
             while let Ok(change) = Change::take(&mut entries) {
                 match change {
-                    Change::Invalidate { slot, stamp, .. } => self.raise_base(slot..slot + 1, stamp),
-                    Change::Resume { slots, base, .. } => self.raise_base(slots, base),
+                    Change::Invalidate { slot, stamp, .. } | Change::LockChanged { slot, stamp, .. } => {
+                        self.raise_base(slot, stamp)
+                    }
                     Change::InvalidateGroup { slots, stamp, .. } => {
                         // Only the last group with the same slots matters, and visiting all slots takes time.
                         groups.pop_if(|(last, _)| *last == slots);
@@ -99,39 +94,37 @@ impl Watermarks {
                 }
             }
             for (ranges, stamp) in groups {
-                ranges.into_iter().for_each(|slots| self.raise_base(slots, stamp));
+                for slot in ranges.into_iter().flatten() {
+                    self.raise_base(slot, stamp);
+                }
             }
         }
     }
 
-    fn raise_base(&mut self, slots: Range<u16>, stamp: Stamp) {
-        self.slots[slots.start.into()..slots.end.into()].iter_mut().for_each(|slot| slot.base = slot.base.max(stamp));
+    fn raise_base(&mut self, slot: u16, stamp: Stamp) {
+        let base = &mut self.slots[usize::from(slot)].base;
+        *base = stamp.max(*base);
     }
 }
 
 impl Site {
-    /// A command has written or deleted a key under `sites invalidate`.
-    pub fn invalidated(&self, key: KeyName<'_>, slot: u16, now_ms: u64) -> Metadata<'_> {
+    /// A command has written or deleted a key under `sites invalidate`. The change of a lock spares the locks of other sites.
+    pub fn invalidated(&self, key: KeyName<'_>, slot: u16, is_lock: bool, now_ms: u64) -> Metadata<'_> {
         let mut watermarks = self.watermarks.lock();
         let stamp = self.clock.next_in_sequence(now_ms, self.number);
         watermarks.raise(OWN, slot..slot + 1, stamp);
-        watermarks.push(&Change::Invalidate { key, slot, stamp }, self.budget() / 8);
+        let change =
+            if is_lock { Change::LockChanged { key, slot, stamp } } else { Change::Invalidate { key, slot, stamp } };
+        watermarks.push(&change, self.budget() / 8);
         self.watermark(OWN, slot..slot + 1, stamp)
     }
 
-    /// Tells all sites that invalidations of some ascending slots may be lost.
-    pub(crate) fn assume_invalidation(&self, keys: &impl Keyspace, slots: &[u16]) {
-        let slots = ranges(slots.iter().copied());
+    /// Takes a number for an invalidation that is held back. It counts as lost unless another one of the slot follows.
+    pub fn announce_invalidation(&self, slot: u16, now_ms: u64) -> Metadata<'_> {
         let mut watermarks = self.watermarks.lock();
-        let is_active = watermarks.active & 1 << OWN != 0;
-        let base = self.clock.next_in_sequence(keys.now_ms(), Stamp::NO_SITE).with_parity(is_active);
-        self.clock.sequence.raise(base);
-        for slots in &slots {
-            watermarks.raise(OWN, slots.clone(), base);
-            watermarks.push(&Change::Resume { slots: slots.clone(), base, inherited: None }, self.budget() / 8);
-        }
-        drop(watermarks);
-        slots.into_iter().for_each(|slots| keys.record(&self.watermark(OWN, slots, base)));
+        let stamp = self.clock.next_in_sequence(now_ms, self.number);
+        watermarks.raise(OWN, slot..slot + 1, stamp);
+        self.watermark(OWN, slot..slot + 1, stamp)
     }
 
     pub(crate) fn watermark(&self, site: usize, slots: Range<u16>, stamp: Stamp) -> Metadata<'_> {
@@ -141,63 +134,68 @@ impl Site {
     /// Removes the keys of a slot under `sites invalidate`.
     pub(crate) fn clear_slot(&self, keys: &impl Keyspace, slot: u16, work: &mut usize) {
         for (_, key) in keys.keys_in_slot(slot, SiteMode::Invalidate, work) {
-            keys.lock(key.borrowed(), |_| true).into_iter().for_each(|mut locked| locked.remove());
-            self.dropped.fetch_add(1, Relaxed);
-        }
-    }
-
-    /// Lets those keys expire soon, at a time that depends on the slot.
-    pub(crate) fn fade_slot(&self, keys: &impl Keyspace, slot: u16, work: &mut usize) {
-        let at_ms = keys.now_ms() + FADE_MS.start + digest::of(&slot.to_bytes()) % (FADE_MS.end - FADE_MS.start);
-        for (_, key) in keys.keys_in_slot(slot, SiteMode::Invalidate, work) {
-            let expiry_ms = *self.watermarks.lock().fading.entry(slot).or_insert(at_ms);
-            let Some(mut locked) = keys.lock(key.borrowed(), |_| true) else { continue };
-            match locked.state() {
-                Some(state) if state.expiry_ms <= expiry_ms => continue,
-                Some(state) => locked.set_state(KeyState { expiry_ms, ..state }),
-                None => locked.remove(),
-            }
-            self.dropped.fetch_add(1, Relaxed);
-        }
-    }
-
-    /// Removes the keys whose short TTL has been extended since, as a sliding one is.
-    pub(crate) fn clear_faded_slots(&self, keys: &impl Keyspace) {
-        let due = Vec::from_iter(self.watermarks.lock().fading.extract_if(.., |_, at_ms| *at_ms <= keys.now_ms()));
-        for (slot, _) in due.into_iter().filter(|(slot, _)| self.tenures().serves(*slot)) {
-            for (_, key) in keys.keys_in_slot(slot, SiteMode::Invalidate, &mut 0) {
-                keys.lock(key.borrowed(), |_| true).into_iter().for_each(|mut locked| locked.remove());
+            if let Some(mut locked) = keys.lock(key.borrowed(), |_| true) {
+                locked.remove();
+                self.dropped.fetch_add(1, Relaxed);
             }
         }
     }
 
-    /// Starts the queue for some ascending slots.
-    pub(crate) fn take_over_watermarks(&self, keys: &impl Keyspace, slots: &[u16]) {
+    /// Another site or the disk knows of an invalidation that this site has made in a slot. If the node has lost it, it
+    /// clears the slot, and tells the other sites. Returns whether it has cleared the slot.
+    pub(crate) fn recover_invalidation(&self, keys: &impl Keyspace, slot: u16, stamp: Stamp) -> bool {
         let mut watermarks = self.watermarks.lock();
-        let is_suspect = std::mem::take(&mut watermarks.is_suspect);
-        let since = watermarks.queue.end();
-        let mut unknown = Vec::new();
-        for &slot in slots {
-            let base = watermarks.by_site[OWN][usize::from(slot)];
-            watermarks.slots[usize::from(slot)] = QueuedSlot { base, since, inherited: base, unchecked: ALL_SITES };
-            unknown.extend((is_suspect || base == Stamp::NONE).then_some(slot));
+        let queued = watermarks.slots[usize::from(slot)];
+        if !is_invalidation(stamp) || stamp <= queued.inherited {
+            return false;
+        }
+        // The answer to a repeated batch names one of the node's own invalidations, which may hide a lost one.
+        let is_own = (queued.complete_since..=watermarks.by_site[OWN][usize::from(slot)]).contains(&stamp);
+        if !is_own {
+            watermarks.slots[usize::from(slot)].inherited = stamp;
+            watermarks.raise_base(slot, stamp);
+            watermarks.push(&Change::Resume { slots: slot..slot + 1, base: stamp, inherited: None }, self.budget() / 8);
         }
         drop(watermarks);
-        slots.iter().filter(|_| is_suspect).for_each(|slot| self.clear_slot(keys, *slot, &mut 0));
-        self.assume_invalidation(keys, &unknown);
-        let watermarks = &mut *self.watermarks.lock();
-        unknown
-            .into_iter()
-            .map(usize::from)
-            .for_each(|slot| watermarks.slots[slot].inherited = watermarks.by_site[OWN][slot]);
+        let is_outdated = queued.empty_at_ms.is_none() && (queued.follows_crash || !is_own);
+        if is_outdated {
+            self.clear_slot(keys, slot, &mut 0);
+        }
+        self.publish(keys, &self.watermark(OWN, slot..slot + 1, stamp));
+        is_outdated
+    }
+
+    /// Starts the queue for some slots, at a mark.
+    pub(crate) fn take_over_watermarks(&self, keys: &impl Keyspace, slots: &[u16], taken_over: Stamp) {
+        let noted = self.watermarks.lock().noted.take().unwrap_or_default();
+        for &slot in slots {
+            let empty_at_ms = keys.is_empty(slot).then(|| keys.now_ms());
+            let mut watermarks = self.watermarks.lock();
+            let base = watermarks.by_site[OWN][usize::from(slot)];
+            let since = watermarks.queue.end();
+            let crashed = self.horizons.get(Horizon::Crashed, slot);
+            // An invalidation since an earlier crash hides those that were lost in it, until the other sites have answered.
+            let hides_crash =
+                crashed != Stamp::NONE && (self.horizons.get(Horizon::Applied, slot)..base).contains(&crashed);
+            watermarks.slots[usize::from(slot)] = QueuedSlot {
+                base,
+                since,
+                inherited: if hides_crash { Stamp::NONE } else { base },
+                complete_since: if hides_crash { crashed } else { taken_over },
+                follows_crash: crashed >= taken_over,
+                unchecked: ALL_SITES,
+                empty_at_ms,
+            };
+            drop(watermarks);
+            self.recover_invalidation(keys, slot, noted.get(usize::from(slot)).copied().unwrap_or_default());
+        }
     }
 
     pub(crate) fn each_watermark(&self, slots: &[u16], mut visit: impl FnMut(Metadata<'_>)) {
         let all = self.watermarks.lock();
         for (site, watermarks) in all.by_site.iter().enumerate() {
-            if all.active & 1 << site != 0 {
-                // Assumed invalidations may have replaced all stamps that tell this. This one concerns no slot.
-                visit(self.watermark(site, 0..0, Stamp::NONE.next(0, Stamp::NO_SITE).with_parity(true)));
+            if all.has_linked {
+                visit(self.watermark(site, 0..0, Stamp::NONE));
             }
             let watermarks = slots.iter().map(|slot| (*slot, watermarks[usize::from(*slot)]));
             for (slots, stamp) in runs(watermarks.filter(|(_, watermark)| *watermark != Stamp::NONE)) {
@@ -206,25 +204,15 @@ impl Site {
         }
     }
 
-    /// The last invalidation of the node's own site in each slot. `None` if it has none, or does not trust them.
-    pub fn own_watermarks(&self) -> Option<Vec<Stamp>> {
-        let watermarks = self.watermarks.lock();
-        let is_known =
-            !watermarks.is_suspect && watermarks.by_site[OWN].iter().any(|watermark| *watermark != Stamp::NONE);
-        is_known.then(|| watermarks.by_site[OWN].clone())
+    /// The last invalidation of the node's own site in each slot.
+    pub fn own_watermarks(&self) -> Vec<Stamp> {
+        self.watermarks.lock().by_site[OWN].clone()
     }
 
-    /// The node has loaded its files. `at_stop` has the [`Site::own_watermarks`] of its last run, if it has lost no write.
-    pub fn loaded(&self, at_stop: Option<Vec<Stamp>>) {
-        self.horizons.is_intact.store(at_stop.is_some() && at_stop == self.own_watermarks(), Relaxed);
-        match (self.own_watermarks(), at_stop.filter(|watermarks| watermarks.len() == usize::from(self.slots))) {
-            (Some(found), at_stop) => self.watermarks.lock().is_suspect = Some(found) != at_stop,
-            (None, Some(at_stop)) => {
-                for (slots, stamp) in runs((0..).zip(at_stop)) {
-                    self.apply_metadata(&self.watermark(OWN, slots, stamp));
-                }
-            }
-            (None, None) => {}
-        }
+    /// The node has loaded its files. `noted` has [`Site::own_watermarks`] of an earlier run, or none. `is_intact` says
+    /// whether the files have all writes of the last run.
+    pub fn loaded(&self, noted: Vec<Stamp>, is_intact: bool) {
+        self.horizons.is_intact.store(is_intact, Relaxed);
+        self.watermarks.lock().noted = Some(noted);
     }
 }

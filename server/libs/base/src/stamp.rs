@@ -1,6 +1,7 @@
 //! Stamps, which order the writes of a key across sites.
 
-/// A reading of a hybrid logical clock: Unix time in milliseconds (43 bits), a counter (14) and the site (5).
+/// A reading of a hybrid logical clock: Unix time in milliseconds (43 bits), a counter (13), whether its write has
+/// [replaced](Stamp::has_replaced) a value (1), and the site (5).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Stamp(u64);
 
@@ -47,14 +48,15 @@ impl Stamp {
         Stamp::from_bits(self.0 + (ticks << SITE_BITS)).filter(|_| !has_just_passed).unwrap_or(self)
     }
 
-    /// This stamp or that of the next tick. The parity of the counter carries one bit wherever the stamp goes.
+    /// The lowest stamp from this one on with that answer to [`Stamp::has_replaced`].
     #[inline]
-    pub fn with_parity(self, is_odd: bool) -> Stamp {
-        Stamp::from_bits(self.0 + (u64::from(self.is_odd() != is_odd) << SITE_BITS)).unwrap_or(self)
+    pub fn replacing(self, has_replaced: bool) -> Stamp {
+        Stamp::from_bits(self.0 + (u64::from(self.has_replaced() != has_replaced) << SITE_BITS)).unwrap_or(self)
     }
 
+    /// Whether its write has replaced a value that another site may have.
     #[inline]
-    pub fn is_odd(self) -> bool {
+    pub fn has_replaced(self) -> bool {
         self.0 >> SITE_BITS & 1 == 1
     }
 
@@ -127,6 +129,11 @@ impl Version {
     #[inline]
     pub fn is_fragment(self) -> bool {
         self.revision & (COMPLETED | u32::from(Stamp::NO_SITE)) == u32::from(Stamp::NO_SITE)
+    }
+
+    /// Whether it is a fragment, or a completed one.
+    pub fn began_as_fragment(self) -> bool {
+        self.is_fragment() || self.revision & COMPLETED != 0
     }
 
     /// The version of a fragment that a site has made whole. It is higher than all revisions of the fragment.

@@ -36,6 +36,82 @@ fn a_rule_lets_the_latest_write_win() {
     check_logouts_against_later_writes("latest", ["ann", "later", "later", "later", "later"]);
 }
 
+/// Each case has commands for a key, separated by commas, and a read with its reply in both sites. The first command
+/// reaches both, and the others run in a partition, each later than the one before. `W` sends one to west.
+#[track_caller]
+fn check_conflicts(fields: &str, cases: &[(&str, &str, &str)]) {
+    let sites = TwoSites::start(&[]);
+    sites.set_session_rule(fields);
+    let mut clients = sites.clients();
+    let mut run = |command: &str, number: usize| {
+        let (site, command) = command.strip_prefix("W ").map_or((EAST, command), |command| (WEST, command));
+        let reply = clients[site].text(&command.replace('#', &format!("session:{number}")));
+        assert!(!reply.contains("ERR"), "{command}: {reply}");
+        // Stamps of one millisecond are in any order.
+        std::thread::sleep(std::time::Duration::from_millis(5));
+    };
+    for (number, (commands, ..)) in cases.iter().enumerate() {
+        run(commands.split(", ").next().unwrap(), number);
+    }
+    sites.settle();
+    sites.partition();
+    for (number, (commands, ..)) in cases.iter().enumerate() {
+        for command in commands.split(", ").skip(1) {
+            run(command, number);
+        }
+    }
+    sites.heal();
+    for (number, (commands, read, expected)) in cases.iter().enumerate() {
+        for mut client in sites.clients() {
+            assert_eq!(client.text(&read.replace('#', &format!("session:{number}"))), *expected, "{commands}");
+        }
+    }
+}
+
+const WRITES_AND_TTLS: &[(&str, &str, &str)] = &[
+    ("SET # old EX 900, SET # new EX 900, W EXPIRE # 800", "GET #", "new"),
+    ("SET # old EX 900, SET # new EX 900, W EXPIRE # 800, W EXPIRE # 700, W EXPIRE # 600", "GET #", "new"),
+    ("SET # old EX 900, SET # new EX 900, W EXPIRE # 5000", "GET #", "new"),
+    ("SET # old EX 900, SET # new EX 900, W CACHE.TAG # tag", "GET #", "new"),
+    ("HSET # f old g old, HSET # f new, W HEXPIRE # 900 FIELDS 1 g", "HGET # f", "new"),
+    ("HSET # f old g old, HSET # f new, W EXPIRE # 900", "HGET # f", "new"),
+    ("PING, SET # first, W SET # second, SET # latest", "GET #", "latest"),
+    ("PING, SET # first, W SET # second PX 1, SET # latest, W GET #", "GET #", "latest"),
+    ("PING, SET # first, SET # second, W SET # latest", "GET #", "latest"),
+    ("SET # old, SET # first, W SET # second, SET # latest", "GET #", "latest"),
+    ("SET # old EXAT 4000000000, W EXPIREAT # 3000000000, EXPIREAT # 5000000000", "EXPIRETIME #", "3000000000"),
+    ("SET # old EX 900, W PEXPIRE # 1, W GET #, EXPIRE # 5000", "GET #", "nil"),
+    ("SADD # a, W SREM # a, SADD # b", "SISMEMBER # b", "1"),
+    ("SET # old, W SET # new, DEL #, SET # again", "GET #", "again"),
+];
+
+#[test]
+fn writes_and_ttls_have_their_order() {
+    check_conflicts("sites replicate", WRITES_AND_TTLS);
+}
+
+#[test]
+fn writes_and_ttls_have_the_same_order_where_deletions_win() {
+    check_conflicts("site-winner deletion", WRITES_AND_TTLS);
+}
+
+#[test]
+fn a_logout_holds_however_the_other_site_saves_the_session() {
+    let script = r#"HSET # f v, DEL #, W EVAL "redis.call('DEL',KEYS[1]) redis.call('HSET',KEYS[1],'f','w')" 1 #"#;
+    let cases = [
+        ("HSET # f v, DEL #, W MULTI, W DEL #, W HSET # f w, W EXPIRE # 900, W EXEC", "EXISTS #", "0"),
+        ("SET # old, DEL #, W MULTI, W DEL #, W SET # new, W EXEC", "EXISTS #", "0"),
+        (script, "EXISTS #", "0"),
+        ("CACHE.SET # old TAGS 1 tag, CACHE.INVALIDATE tag, W SET # new", "EXISTS #", "0"),
+        ("SET # old, DELEX # IFEQ old, W SET # new", "EXISTS #", "0"),
+        ("SET # old, MULTI, DEL #, EXEC, W SET # new", "EXISTS #", "0"),
+        ("SET # old, DEL #, SET # again, W SET # new", "GET #", "again"),
+        ("HSET # f v, W MULTI, W DEL #, W HSET # g w, W EXEC", "HKEYS #", r#"["g"]"#),
+        ("HSET # f v, W MULTI, W DEL #, W HSET # g w, W EXEC, HSET # f last", "HGET # f", "last"),
+    ];
+    check_conflicts("site-winner deletion", &cases);
+}
+
 #[test]
 fn locks_hold_in_their_own_site() {
     let sites = TwoSites::start(&[]);

@@ -95,23 +95,77 @@ fn west_crashes_without_having_invalidated_anything() {
 }
 
 #[test]
-fn west_crashes_with_all_its_invalidations_on_disk() {
-    let mut sites = TwoSites::prepare(&[]);
-    sites.nodes.set(WEST, "--appendonly", "yes");
-    sites.nodes.set(WEST, "--appendfsync", "always");
-    let mut sites = sites.started();
-    check_each(&mut crash_west_after(&mut sites, "DEL product:0"), KEYS, "TTL product:#", "-1");
+fn west_crashes_after_all_its_invalidations_have_arrived() {
+    let mut sites = TwoSites::start(&[]);
+    check_each(&mut crash_west_after(&mut sites, "CACHE.CLEAR product:"), KEYS, "TTL product:#", "-1");
 }
 
 #[test]
-fn a_crash_that_may_have_lost_invalidations_makes_keys_expire_gradually() {
+fn west_crashes_after_deletions_in_east() {
+    let mut sites = TwoSites::start(&[("--save", "3600 1")]);
+    let mut east = sites.nodes.client(EAST);
+    for_each(&mut east, 0..50, "DEL product:other#");
+    check_each(&mut east, KEYS, "GET product:#", "nil");
+    check_each(&mut east, KEYS, "SET product:# loaded", "OK");
+    sites.settle();
+    // The invalidations leave the queue with the process.
+    sites.nodes.stop(EAST);
+    let mut east = sites.run(EAST);
+    sites.settle();
+    sites.nodes.kill(WEST);
+    sites.run(WEST);
+    sites.settle();
+    check_each(&mut east, KEYS, "TTL product:#", "-1");
+}
+
+#[test]
+fn a_crash_in_a_partition_costs_only_the_slots_of_lost_invalidations() {
     let mut sites = TwoSites::start(&[]);
-    let mut east = crash_west_after(&mut sites, "DEL product:0");
-    wait_long(WAIT_MAX, "all products have TTLs", || {
-        let ttls = Vec::from_iter((0..KEYS).map(|key| east.int(&format!("TTL product:{key}"))));
-        let left = ttls.iter().filter(|ttl| **ttl > 0).count();
-        (left > KEYS / 2 && ttls.iter().all(|ttl| *ttl != -1 && *ttl <= 300), format!("{ttls:?}"))
-    });
+    let [mut east, mut west] = sites.clients();
+    check_each(&mut east, KEYS, "SET product:# loaded", "OK");
+    sites.settle();
+    sites.partition();
+    west.check("DEL product:7", "0");
+    wait_until("west notes the invalidation", || sites.nodes.data(WEST).join("site-west.undelivered").exists());
+    sites.nodes.kill(WEST);
+    sites.run(WEST);
+    sites.heal();
+    let ttls = for_each(&mut east, 0..KEYS, "TTL product:#");
+    assert_eq!(Vec::from_iter((0..KEYS).filter(|key| ttls[*key] != "-1")), [7]);
+    east.check("EXISTS product:7", "0");
+}
+
+#[test]
+fn west_keeps_the_keys_of_its_snapshot_that_nobody_has_invalidated_since() {
+    let mut sites = TwoSites::start(&[]);
+    let [mut east, mut west] = sites.clients();
+    check_each(&mut west, KEYS, "SET product:# loaded", "OK");
+    west.check("SAVE", "OK");
+    west.check("DEL product:3", "1");
+    east.check("DEL product:7", "0");
+    sites.settle();
+    sites.nodes.kill(WEST);
+    let mut west = sites.run(WEST);
+    sites.settle();
+    let found = for_each(&mut west, 0..KEYS, "EXISTS product:#");
+    assert_eq!(Vec::from_iter((0..KEYS).filter(|key| found[*key] == "0")), [3, 7]);
+}
+
+#[test]
+fn west_keeps_what_it_has_loaded_since_an_empty_start() {
+    let mut sites = TwoSites::start_with_clocks(&[]);
+    sites.nodes.client(EAST).check("CACHE.CLEAR product:", "OK");
+    sites.settle();
+    sites.nodes.stop(EAST);
+    sites.run(EAST);
+    skip_an_hour(&sites);
+    sites.partition();
+    sites.nodes.kill(WEST);
+    let mut west = sites.run(WEST);
+    check_each(&mut west, KEYS, "GET product:#", "nil");
+    check_each(&mut west, KEYS, "SET product:# loaded", "OK");
+    sites.heal();
+    check_each(&mut west, KEYS, "TTL product:#", "-1");
 }
 
 fn restart_west_from_a_snapshot(wait_before_the_crash: fn(&TwoSites)) {

@@ -82,6 +82,87 @@ fn the_usual_fills_stay_and_the_next_change_crosses() {
 }
 
 #[test]
+fn a_collection_may_be_deleted_just_before_its_fill() {
+    let sites = TwoSites::start(&[]);
+    let mut clients = sites.clients();
+    let patterns = [["LRANGE # 0 -1", "DEL #", "RPUSH # a b"], ["EXISTS #", "UNLINK #", "HSET # f v"]];
+    for (number, pattern) in patterns.iter().enumerate() {
+        for client in &mut clients {
+            pipeline(client, pattern, number);
+            sites.settle();
+        }
+    }
+    // Deletions that no fill follows, or that follow a change of the row. They cross after all that were held before.
+    let changes: [&[&str]; 3] =
+        [&["LLEN #", "DEL #"], &["LLEN #", "DEL #", "LLEN #", "RPUSH # a"], &["LLEN #", "DEL #", "SET # v"]];
+    let [east, west] = &mut clients;
+    for (number, change) in (2..).zip(changes) {
+        fill(west, &format!("product:{number}"), "");
+        pipeline(east, change, number);
+    }
+    wait_for(west, "EXISTS product:2 product:3 product:4", "0");
+    sites.settle();
+    for client in &mut clients {
+        client.check("EXISTS product:0 product:1", "2");
+    }
+}
+
+fn pipeline(client: &mut TestClient, commands: &[&str], number: usize) {
+    let commands = commands.iter().map(|command| command.replace('#', &format!("product:{number}")) + "\r\n");
+    let commands = Vec::from_iter(commands);
+    client.connection().send_raw(commands.concat().as_bytes()).unwrap();
+    for command in commands {
+        assert!(!client.connection().receive().unwrap().is_error(), "{command}");
+    }
+}
+
+#[test]
+fn a_lock_has_one_holder_in_each_site() {
+    let mut sites = TwoSites::start(&[]);
+    let mut replica = sites.run_replica(EAST);
+    let [mut east, mut west] = sites.clients();
+    east.check("SET product:lock east NX EX 600", "OK");
+    east.check("SETNX product:older east", "1");
+    east.check("EXPIRE product:older 600", "1");
+    let use_locks = |west: &mut TestClient| {
+        west.check_all(&["SET product:lock west NX EX 600", "SET product:lock west XX EX 900"], "OK");
+        west.check(
+            r#"EVAL "if redis.call('GET',KEYS[1])=='west' then return redis.call('DEL',KEYS[1]) end" 1 product:lock"#,
+            "1",
+        );
+        west.check_all(&["SETNX product:older west", "EXPIRE product:older 600", "DEL product:older"], "1");
+    };
+    use_locks(&mut west);
+    sites.settle();
+    east.check("MGET product:lock product:older", r#"["east", "east"]"#);
+
+    east.check("WAIT 1 0", "1");
+    sites.nodes.kill(EAST);
+    replica.check("REPLICAOF NO ONE", "OK");
+    sites.proxies[EAST].set_target(sites.nodes.address(EAST + 2));
+    use_locks(&mut west);
+    settle([sites.nodes.client(EAST + 2), sites.nodes.client(WEST)]);
+    replica.check("MGET product:lock product:older", r#"["east", "east"]"#);
+}
+
+#[test]
+fn values_that_nx_has_added_are_invalidated_like_others() {
+    let sites = TwoSites::start(&[]);
+    let [mut east, mut west] = sites.clients();
+    for client in [&mut east, &mut west] {
+        client.check("GET product:0", "nil");
+        client.check_all(&["SET product:0 v NX EX 300", "SET product:1 v NX", "SET product:2 v NX EX 86400"], "OK");
+        client.check("SET product:3 v NX EX 300", "OK");
+        sites.settle();
+    }
+    east.check("SET product:4 v NX EX 300", "OK");
+    for_each(&mut west, 0..3, "DEL product:#");
+    west.check("SET product:3 changed", "OK");
+    west.check("DEL product:4", "0");
+    wait_for(&mut east, "KEYS product:*", "[]");
+}
+
+#[test]
 fn a_pool_fills_on_any_of_its_connections() {
     check_crossing("", 3, &[("EXISTS #, SET # v", "SET # w"), ("LLEN #, RPUSH # a, RPUSH # b, RPUSH # c", "LPOP #")]);
 }

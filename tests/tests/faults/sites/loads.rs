@@ -42,6 +42,7 @@ fn load_in_west(sites: &TwoSites, prefix: &str, between: impl FnOnce()) -> Strin
     for (loader, (_, writes)) in loaders.iter_mut().zip(loads) {
         for write in writes {
             loader.text(&write.replace('#', prefix));
+            pass_stamps();
         }
     }
     other.check(&format!("CACHE.FILL {prefix}10 {token} v EX 900"), "OK");

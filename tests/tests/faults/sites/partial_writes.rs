@@ -109,6 +109,46 @@ fn each_deletion_without_a_condition_ends_an_unseen_value() {
     check_unseen_values(&cases);
 }
 
+#[test]
+fn a_site_that_lacks_a_value_takes_members_or_time_from_it() {
+    let cases = [
+        ("SADD # a b", "SREM # a", "SMEMBERS #", r#"["b"]"#),
+        ("SADD # a", "SREM # a other", "EXISTS #", "0"),
+        ("SADD # a", "SREM # other", "SCARD #", "1"),
+        ("HSET # a 1 b 2", "HDEL # a", "HKEYS #", r#"["b"]"#),
+        ("ZADD # 1 a 2 b", "ZREM # a", "ZRANGE # 0 -1", r#"["b"]"#),
+        ("SET # text", "SREM # text", "GET #", "text"),
+        ("SET # v", "EXPIREAT # 4000000000", "EXPIRETIME #", "4000000000"),
+        ("SET # v EXAT 3000000000", "EXPIREAT # 4000000000", "EXPIRETIME #", "3000000000"),
+    ];
+    check_unseen_values(&cases);
+}
+
+#[test]
+fn an_emptied_site_rotates_tokens_and_a_later_write_wins() {
+    for winner in ["latest", "deletion"] {
+        let mut sites = TwoSites::start(&[]);
+        let rule = format!("CACHE.RULE SET session: site-winner {winner}");
+        let mut east = sites.nodes.client(EAST);
+        east.check(&rule, "OK");
+        check_each(&mut east, 3, "SADD session:# kept old", "2");
+        sites.settle();
+        let mut west = sites.empty_west();
+        west.check(&rule, "OK");
+        west.check("SADD session:0 new", "1");
+        check_each(&mut west, 3, "SREM session:# old", "0");
+        west.check("SADD session:1 old", "1");
+        east.check("DEBUG SLEEP 0.01", "OK");
+        east.check("SADD session:2 later", "1");
+        sites.heal();
+        for mut client in [east, west] {
+            client.check_unordered("SMEMBERS session:0", &["kept", "new"]);
+            client.check_unordered("SMEMBERS session:1", &["kept", "old"]);
+            client.check_unordered("SMEMBERS session:2", &["kept", "later", "old"]);
+        }
+    }
+}
+
 /// Each case has a write in east, a command in west before that arrives, and a read with its reply in both sites.
 #[track_caller]
 fn check_unseen_values(cases: &[(&str, &str, &str, &str)]) {

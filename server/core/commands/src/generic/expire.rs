@@ -86,6 +86,9 @@ fn expire(cx: &mut Ctx<'_>, args: &mut Args<'_>, unit: TimeUnit, from: TimeBase)
         cx.event(EventClass::Generic, "expire", key.bytes);
         cx.replicate_expiry(key, deadline);
     } else {
+        if !condition.nx && !condition.gt && !condition.xx && cx.store.entry(key).is_none() {
+            writes::admit(cx, Intent::ExpireMissing(key, deadline))?;
+        }
         cache::expire_discarded(cx, key, deadline);
     }
     cx.reply.int(i64::from(changed));

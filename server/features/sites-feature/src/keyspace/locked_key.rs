@@ -30,7 +30,7 @@ use std::sync::atomic::Ordering::Relaxed;
 /// Larger collections are not read under their lock.
 const LOCKED_BYTES_MAX: usize = 64 << 10;
 
-/// Nothing is added to a larger collection, since replicas would get all of it again.
+/// Nothing is added to a larger collection or taken from it, since replicas would get all of it again.
 const EXTENDED_BYTES_MAX: usize = 64 << 20;
 
 /// What sites compare about an entry.
@@ -271,9 +271,8 @@ impl LockedKey for SiteKey<'_> {
         }
     }
 
-    fn lacks_room(&self) -> bool {
-        // A cache that is full of local keys makes room by evicting those.
-        Sites::of(self.all.engine).has_lacked_room.load(Relaxed) && self.keys.is_nearly_full(self.key)
+    fn is_nearly_full(&self) -> bool {
+        self.keys.is_nearly_full(self.key)
     }
 
     fn store(&mut self, state: KeyState, value: &Value<'_>) -> bool {
@@ -309,6 +308,31 @@ impl LockedKey for SiteKey<'_> {
         let mut tags = Vec::from_iter(own_tags.iter().map(|tag| &tag[..]).filter(|tag| !value.tags.contains(tag)));
         tags.extend(&value.tags);
         unite(&mut united, &more, &limits) && self.store(state, &Value { tags, bytes: &payload_of(&united), ..*value })
+    }
+
+    fn remove_members(&mut self, state: KeyState, members: &[&[u8]]) -> bool {
+        let Some(mut rest) = self.keys.share_object(self.key).filter(|_| self.size <= EXTENDED_BYTES_MAX) else {
+            return false;
+        };
+        let len = rest.len();
+        for member in members {
+            match &mut rest {
+                Object::Hash(hash) => _ = hash.remove(member),
+                Object::Set(set) => _ = set.remove(member),
+                Object::ZSet(zset) => _ = zset.remove(member),
+                _ => return false,
+            }
+        }
+        if rest.len() == len {
+            return false;
+        }
+        if rest.len() == 0 {
+            self.remove();
+            return true;
+        }
+        let tags = self.keys.tags(self.key);
+        let tags = tags.iter().map(|tag| &tag[..]).collect();
+        self.store(state, &Value { tags, bytes: &payload_of(&rest), ..Value::default() })
     }
 
     fn set_state(&mut self, state: KeyState) {

@@ -13,8 +13,8 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(1800);
 const WARNING_PAUSE: Duration = Duration::from_secs(10);
 
 const WARNINGS: [&str; 2] = [
-    "keys were dropped because their deletion may have been lost: a site has crashed or returned from an older file, or a \
-     partition has outlasted site-memory",
+    "keys were dropped because a lost deletion may have concerned them: a node has stopped before sending it or has returned \
+     from an older file, or a partition has outlasted site-memory",
     "changes were too large for another site: a key and its value may have 8 MiB, and half of proto-max-bulk-len",
 ];
 

@@ -5,7 +5,7 @@ use super::bulk::WaitingValue;
 use crate::codec::{Malformed, Wire};
 use crate::keyspace::{Keyspace, LockedKey};
 use crate::messages::{Answer, KeyName};
-use crate::site::{OWN, Site};
+use crate::site::Site;
 use larder_base::stamp::Version;
 use larder_rules::SiteMode;
 use std::sync::atomic::Ordering::Relaxed;
@@ -19,14 +19,14 @@ impl Link {
     pub fn answered(&mut self, site: &Site, keys: &impl Keyspace, mut reply: &[u8]) -> Result<(), Malformed> {
         self.follow_tenures(site);
         let checkpoint = self.unanswered.front().filter(|_| self.written > 0).ok_or(Malformed)?.checkpoint;
-        let mut lost_invalidations = Vec::new();
+        let mut has_cleared = false;
         while !reply.is_empty() {
             match Answer::take(&mut reply)? {
                 Answer::Want { key } => self.want(keys, key, WaitingValue { checkpoint, is_confirmed: false }),
                 Answer::Deleted { tombstone } => {
-                    self.lock(keys, tombstone.key)
-                        .iter_mut()
-                        .for_each(|locked| site.apply_tombstone(locked, tombstone, self.peer));
+                    if let Some(mut locked) = self.lock(keys, tombstone.key) {
+                        site.apply_tombstone(keys, &mut locked, tombstone, self.peer);
+                    }
                 }
                 Answer::Outdated { key, version, settled } => {
                     if !self.drop_if(site, keys, key, version, |slot| site.may_be_outdated(slot, version, settled)) {
@@ -40,19 +40,13 @@ impl Link {
                 Answer::Differs { slots, is_empty } => {
                     self.bulk.sync.as_mut().ok_or(Malformed)?.differs(slots, is_empty)
                 }
-                Answer::Ahead { slot, watermark } if self.tenures.serves(slot) => {
-                    site.apply_metadata(&site.watermark(OWN, slot..slot + 1, watermark));
-                    lost_invalidations.push(slot);
+                Answer::Ahead { slot, watermark } => {
+                    has_cleared |= self.tenures.serves(slot) && site.recover_invalidation(keys, slot, watermark);
                 }
-                Answer::Ahead { .. } => {}
             }
         }
-        if !lost_invalidations.is_empty() {
-            lost_invalidations.sort_unstable();
-            lost_invalidations.dedup();
+        if has_cleared {
             keys.end_leases();
-            lost_invalidations.iter().for_each(|slot| site.clear_slot(keys, *slot, &mut 0));
-            site.assume_invalidation(keys, &lost_invalidations);
         }
         self.written -= 1;
         let batch = self.unanswered.pop_front().ok_or(Malformed)?;
@@ -61,11 +55,7 @@ impl Link {
         self.bulk.open_questions -= batch.questions;
         self.window.answered(batch.weight, keys.now_ms().abs_diff(batch.made_ms), batch.is_alone);
         self.delivered_ms = batch.covers_ms.unwrap_or(self.delivered_ms);
-        for (slots, inherited) in batch.checked {
-            let mut watermarks = site.watermarks.lock();
-            let queued = watermarks.slots[slots.start.into()..slots.end.into()].iter_mut();
-            queued.filter(|slot| slot.inherited == inherited).for_each(|slot| slot.unchecked &= !(1 << self.peer));
-        }
+        self.checked.extend(batch.checked);
         Ok(())
     }
 

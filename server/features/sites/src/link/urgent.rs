@@ -3,9 +3,10 @@
 use super::{Batch, Link};
 use crate::codec::Wire;
 use crate::keyspace::{Keyspace, LockedKey};
-use crate::messages::{Change, GroupTarget, ranges, runs};
+use crate::messages::{CHANGES_KNOWN, Change, GroupTarget, ranges, runs};
 use crate::metadata::{Metadata, Tombstone};
 use crate::site::Site;
+use crate::watermarks::is_invalidation;
 use larder_base::stamp::Stamp;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -96,23 +97,28 @@ impl Link {
         if !self.to_resume.is_empty() {
             // The queue is read again from its start, for these slots alone.
             let sent = std::mem::replace(&mut self.invalidation_offset, watermarks.queue.start());
-            self.invalidations_from.iter_mut().for_each(|from| *from = sent.max(*from));
-            let starts = self.to_resume.iter().map(|slot| {
-                let queued = watermarks.slots[usize::from(*slot)];
-                self.invalidations_from[usize::from(*slot)] = queued.since;
-                (*slot, (queued.base, (queued.unchecked & 1 << self.peer != 0).then_some(queued.inherited)))
-            });
-            for (slots, (base, inherited)) in runs(starts) {
-                batch.checked.extend(inherited.map(|inherited| (slots.clone(), inherited)));
-                Change::Resume { slots, base, inherited }.put(&mut batch.changes);
+            for from in &mut self.invalidations_from {
+                *from = sent.max(*from);
             }
-            self.to_resume.clear();
+            let mut starts = Vec::new();
+            for slot in std::mem::take(&mut self.to_resume) {
+                let queued = watermarks.slots[usize::from(slot)];
+                self.invalidations_from[usize::from(slot)] = queued.since;
+                let is_unchecked = queued.unchecked & 1 << self.peer != 0;
+                batch.checked.extend(is_unchecked.then_some((slot, self.shared[usize::from(slot)])));
+                let base = if is_invalidation(queued.base) { queued.base } else { Stamp::NONE };
+                starts.push((slot, (base, is_unchecked.then_some(queued.inherited))));
+            }
+            for (slots, (base, inherited)) in runs(starts) {
+                batch.add(&Change::Resume { slots, base, inherited });
+            }
         }
         let block = watermarks.queue.read(self.invalidation_offset).unwrap_or_default().to_vec();
         let end = watermarks.queue.end();
         drop(watermarks);
         let mut rest = &block[..];
         let start = self.invalidation_offset;
+        let is_current = self.greeting.changes_known.0.is_some_and(|known| known >= CHANGES_KNOWN);
         while batch.has_room()
             && let Ok(change) = Change::take(&mut rest)
         {
@@ -120,12 +126,20 @@ impl Link {
             let is_due = |slot: &u16| self.shares(*slot) && self.invalidations_from[usize::from(*slot)] <= offset;
             // What is too large to send counts as an invalidation of its slots.
             let (slots, base) = match change {
-                Change::Invalidate { slot, .. } if !is_due(&slot) => continue,
-                Change::Invalidate { key, .. } if self.fits(site, key.name.len()) => {
-                    batch.add(&change);
+                Change::Invalidate { key, slot, stamp } | Change::LockChanged { key, slot, stamp } if is_due(&slot) => {
+                    if self.fits(site, key.name.len()) {
+                        batch.add(&if is_current { change } else { Change::Invalidate { key, slot, stamp } });
+                        continue;
+                    }
+                    (ranges([slot]), stamp)
+                }
+                Change::Shrink { slot, stamp, .. } if is_current && is_due(&slot) => {
+                    let is_delivered = stamp.unix_ms() < site.horizons.delivered_ms.load(Relaxed);
+                    if !is_delivered && self.fits(site, (self.invalidation_offset - offset) as usize) {
+                        batch.add(&change);
+                    }
                     continue;
                 }
-                Change::Invalidate { slot, stamp, .. } => (ranges([slot]), stamp),
                 Change::Resume { slots, base, .. } => (ranges(slots.filter(is_due)), base),
                 Change::InvalidateGroup { group, stale_ms, slots, stamp } => {
                     let slots = ranges(slots.into_iter().flatten().filter(is_due));
@@ -138,7 +152,9 @@ impl Link {
                 }
                 _ => continue,
             };
-            slots.into_iter().for_each(|slots| batch.add(&Change::Resume { slots, base, inherited: None }));
+            for slots in slots {
+                batch.add(&Change::Resume { slots, base, inherited: None });
+            }
         }
         self.invalidation_offset < end
     }

@@ -84,9 +84,7 @@ impl Link {
         occasion: Occasion,
         batch: &mut Batch,
     ) {
-        if keys.rule(key).is_none_or(|rule| rule.mode != SiteMode::Replicate) {
-            return;
-        }
+        let Some(rule) = keys.rule(key).filter(|rule| rule.mode == SiteMode::Replicate) else { return };
         let Some(mut locked) = keys.lock(key, |slot| self.shares(slot)) else { return };
         let slot = locked.slot();
         let is_written = occasion == Occasion::Queued(QueueReason::Written);
@@ -96,8 +94,10 @@ impl Link {
             drop(locked);
             match site.tombstones.verdict(key, slot, Version::default()) {
                 Some(Verdict::Deleted(tombstone)) => self.add_tombstone(site, tombstone, batch),
-                Some(Verdict::Doubtful { .. }) => _ = self.bulk.to_repeat.insert(slot),
-                None => {}
+                Some(Verdict::Doubtful { .. }) if occasion != Occasion::Queued(QueueReason::Tied) => {
+                    self.bulk.to_repeat.insert(slot);
+                }
+                _ => {}
             }
             return;
         };
@@ -132,16 +132,26 @@ impl Link {
             }
         };
         let is_large = locked.size() > LARGE_BYTES;
+        // The receiver may add a fragment to an older value, or find that one was written later.
         let is_fragment = state.version.is_fragment();
-        if is_large && (is_written || self.bulk.is_paused(key)) || is_fragment && self.bulk.repeats_tombstones() {
+        let may_combine = is_fragment || rule.deletion_wins;
+        if is_large && (is_written || self.bulk.is_paused(key)) || may_combine && self.bulk.repeats_tombstones() {
             return self.bulk.defer(key, slot, waiting);
         }
-        batch.has_fragment |= is_fragment;
-        if is_fragment && let Some(Verdict::Deleted(tombstone)) = site.tombstones.verdict(key, slot, Version::default())
-        {
-            self.add_tombstone(site, tombstone, batch);
+        let mut settled = Stamp::NONE;
+        if may_combine {
+            batch.follows_deletions = true;
+            let verdict = site.tombstones.verdict(key, slot, Version::default());
+            if let Some(Verdict::Deleted(tombstone)) = verdict
+                && (is_fragment || !tombstone.kind.is_of_write)
+            {
+                self.add_tombstone(site, tombstone, batch);
+            }
+            if is_fragment || !matches!(verdict, Some(Verdict::Doubtful { .. })) && !site.groups.lock().has_forgotten()
+            {
+                settled = site.horizons.get(Horizon::Settled, slot).max(Version::UNSTAMPED.stamp);
+            }
         }
-        let settled = if is_fragment { site.horizons.get(Horizon::Settled, slot) } else { Stamp::NONE };
         let context = ValueContext { is_confirmed: waiting.is_confirmed, settled };
         locked.read(|value| {
             let bytes = key.name.len() + value.bytes.len() + value.tags.iter().map(|tag| 4 + tag.len()).sum::<usize>();

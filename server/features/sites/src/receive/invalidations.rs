@@ -3,9 +3,11 @@
 use super::{Receiver, WORK_MAX};
 use crate::keyspace::{Keyspace, LockedKey, SLOTS_PER_STRIPE};
 use crate::messages::{Answer, Group, GroupTarget, ranges};
+use crate::watermarks::is_invalidation;
 use larder_base::stamp::Stamp;
 use larder_rules::SiteMode;
 use std::ops::Range;
+use std::sync::atomic::Ordering::Relaxed;
 
 impl<K: Keyspace> Receiver<'_, K> {
     /// Handles the slots that lack an invalidation up to `base`. Returns whether all are done.
@@ -27,25 +29,17 @@ impl<K: Keyspace> Receiver<'_, K> {
     fn resume_slot(&mut self, slot: u16, base: Stamp, inherited: Option<Stamp>) {
         let watermarks = self.site.watermarks.lock();
         let watermark = watermarks.by_site[self.from][usize::from(slot)];
-        let is_active = watermarks.active & self.sender() != 0;
+        let empty_at_ms = watermarks.slots[usize::from(slot)].empty_at_ms.unwrap_or(0);
         drop(watermarks);
-        if inherited.is_some_and(|inherited| watermark > inherited) {
+        if is_invalidation(watermark) && inherited.is_some_and(|inherited| watermark > inherited) {
             self.answer(Answer::Ahead { slot, watermark });
         }
-        let is_assumed = base.site() == Stamp::NO_SITE;
-        if watermark >= base || is_assumed && !is_active && !base.is_odd() {
-            return;
-        }
-        if is_assumed && !base.is_odd() {
-            // The sender has forgotten that it invalidates, and with its watermark this site would forget it too.
-            self.answer(Answer::Ahead { slot, watermark: base.with_parity(true) });
-        }
-        if !std::mem::replace(&mut self.has_ended_leases, true) {
-            self.keys.end_leases();
-        }
-        match is_assumed {
-            true => self.site.fade_slot(self.keys, slot, &mut self.work),
-            false => self.site.clear_slot(self.keys, slot, &mut self.work),
+        let precedes_keys = base.unix_ms() + self.site.clock.difference_max_ms.load(Relaxed) < empty_at_ms;
+        if is_invalidation(base) && watermark < base && !precedes_keys {
+            if !std::mem::replace(&mut self.has_ended_leases, true) {
+                self.keys.end_leases();
+            }
+            self.site.clear_slot(self.keys, slot, &mut self.work);
         }
     }
 

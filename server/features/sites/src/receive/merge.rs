@@ -12,7 +12,8 @@ use crate::metadata::{Tombstone, TombstoneKind};
 use crate::site::{ALL_SITES, QueueReason, Site};
 use crate::sync::{digest_of, work_of};
 use crate::tombstones::Verdict;
-use larder_base::stamp::Version;
+use crate::writes::written_ms;
+use larder_base::stamp::{Stamp, Version};
 use larder_rules::SiteMode;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -37,7 +38,17 @@ impl Site {
     }
 
     /// Applies a tombstone from the site with this index, and passes it on to the others.
-    pub(crate) fn apply_tombstone(&self, locked: &mut impl LockedKey, theirs: Tombstone<'_>, from: usize) {
+    pub(crate) fn apply_tombstone(
+        &self,
+        keys: &impl Keyspace,
+        locked: &mut impl LockedKey,
+        theirs: Tombstone<'_>,
+        from: usize,
+    ) {
+        if theirs.kind.is_of_write {
+            self.examine(theirs.key, locked);
+            self.keep_later_write(keys, theirs.key, locked, theirs.bound, Stamp::NONE);
+        }
         let removed = locked.state().filter(|ours| theirs.bound.covers(ours.version));
         let removes = removed.is_some();
         let is_of_filter = theirs.bound == theirs.bound.end();
@@ -46,15 +57,63 @@ impl Site {
         let tombstone = Tombstone { slot: locked.slot(), kind: TombstoneKind { is_binding, ..theirs.kind }, ..theirs };
         // Sites that have forgotten a tombstone must not pass it round forever.
         let metadata = self.bury(tombstone, if removes || theirs.kind.is_binding { !(1 << from) } else { 0 });
-        if removes || locked.state().is_none() && metadata.is_some() {
+        // The tombstone of a later write does not tell whether the node has known this deletion.
+        let is_news = metadata.is_some()
+            || theirs.kind.is_deletion
+                && self.tombstones.get(theirs.key, locked.slot()).is_some_and(|ours| ours.kind.is_of_write);
+        if removes || locked.state().is_none() && is_news {
             if theirs.kind.is_deletion { locked.remove() } else { locked.withdraw() }
-        } else if theirs.kind.is_deletion && metadata.is_some() {
+        } else if theirs.kind.is_deletion && is_news {
             locked.outdate_loads();
             let purge = Purge { stamp: theirs.bound.stamp, arrived: self.clock.highest.get() };
-            self.take_back_load(theirs.key, locked, purge);
+            self.take_back_load(keys, theirs.key, locked, purge);
         }
         self.dropped.fetch_add(u64::from(removes && is_of_filter), Relaxed);
-        metadata.iter().for_each(|metadata| locked.record(metadata));
+        if let Some(metadata) = metadata {
+            locked.record(&metadata);
+        }
+    }
+
+    /// Under `site-winner deletion`, a write with a lower stamp may be the later one. It then becomes a revision of the other,
+    /// even if only its tombstone is left. `settled` is the horizon of the other site, if that is known.
+    fn keep_later_write(
+        &self,
+        keys: &impl Keyspace,
+        key: KeyName<'_>,
+        locked: &mut impl LockedKey,
+        theirs: Version,
+        settled: Stamp,
+    ) {
+        if theirs.is_fragment() || !keys.rule(key).is_some_and(|rule| rule.deletion_wins) {
+            return;
+        }
+        let slot = locked.slot();
+        let latest_ms = keys.now_ms() + self.clock.difference_max_ms.load(Relaxed);
+        let lifted = |ours: Version| {
+            let may_be_deleted = self.may_be_outdated(slot, ours, settled)
+                || settled == Stamp::NONE && self.precedes_crash(slot, ours)
+                || self.deleted_prefix(key, slot) > ours.stamp;
+            if ours.stamp >= theirs.stamp || ours.is_fragment() || ours.unix_ms() > latest_ms || may_be_deleted {
+                return None;
+            }
+            let lift = |onto: Version| onto.revised(ours.unix_ms(), ours.site());
+            if ours.unix_ms() > theirs.stamp.unix_ms() && lift(Version::of(theirs.stamp)) == Some(theirs) {
+                // Another site has lifted the same write.
+                return Some(theirs);
+            }
+            if ours.unix_ms() > theirs.unix_ms() { lift(theirs) } else { None }
+        };
+        if let Some(state) = locked.state() {
+            if let Some(version) = lifted(state.version) {
+                locked.set_state(KeyState { version, ..state });
+                self.enqueue(ALL_SITES, QueueReason::Written, key);
+            }
+        } else if let Some(lost) = self.tombstones.get(key, slot)
+            && let Some(bound) = lifted(lost.bound)
+            && let Some(metadata) = self.bury(Tombstone { bound, ..lost }, ALL_SITES)
+        {
+            locked.record(&metadata);
+        }
     }
 
     /// The version of a value to which a fragment is added.
@@ -94,14 +153,50 @@ impl<K: Keyspace> Receiver<'_, K> {
         site.observe(locked.slot(), theirs.version.stamp);
         site.note_shared(theirs.version.stamp);
         let ours = site.examine(key, &mut locked);
+        if let Content::Value(_, ValueContext { settled, .. }) = content
+            && settled != Stamp::NONE
+        {
+            site.keep_later_write(self.keys, key, &mut locked, theirs.version, settled);
+        }
         self.decide(key, &mut locked, theirs, content);
         // A late version would count as settled, and leave no tombstone when it is lost.
         if let Some(KeyState { version, .. }) = locked.state()
             && version.unix_ms() < site.horizons.settled_ms.load(Relaxed)
             && ours.is_none_or(|ours| ours.version != version)
         {
-            site.apply_tombstone(&mut locked, plain(key, 0, version), self.from);
+            self.end_older_values(key, &mut locked, version);
         }
+    }
+
+    /// Leaves the tombstone of a write that the node cannot hold, or may lose unnoticed.
+    fn end_older_values(&self, key: KeyName<'_>, locked: &mut impl LockedKey, version: Version) {
+        let kind = TombstoneKind { is_of_write: true, ..TombstoneKind::default() };
+        self.site.apply_tombstone(self.keys, locked, Tombstone { key, slot: 0, kind, bound: version }, self.from);
+    }
+
+    /// Applies [`Change::Shrink`](crate::messages::Change::Shrink). The result loses against any concurrent write.
+    pub(super) fn shrink(&mut self, key: KeyName<'_>, stamp: Stamp, members: &[&[u8]], expiry_ms: u64) {
+        let Some(mut locked) = self.lock(key, SiteMode::Replicate) else { return };
+        let Some(old) = self.site.examine(key, &mut locked) else { return };
+        let is_later = old.version.stamp > stamp || written_ms(self.keys, key, old.version) > stamp.unix_ms();
+        let Some(version) = old.version.revised(0, self.site.number).filter(|_| !is_later) else { return };
+        let state = KeyState { version, expiry_ms: expiry_ms.min(old.expiry_ms) };
+        self.work += work_of(&locked);
+        if state.expiry_ms < old.expiry_ms {
+            locked.set_state(state);
+        } else if !locked.remove_members(state, members) {
+            return;
+        }
+        // The revision has no time, so its loss would leave no tombstone.
+        let kind = TombstoneKind { is_binding: true, ..TombstoneKind::default() };
+        let tombstone = Tombstone { key, slot: locked.slot(), kind, bound: version };
+        let is_gone = locked.state().is_none();
+        if (is_gone || !version.is_fragment())
+            && let Some(metadata) = self.site.bury_write(tombstone, if is_gone { ALL_SITES } else { 0 })
+        {
+            locked.record(&metadata);
+        }
+        self.site.enqueue(ALL_SITES, QueueReason::Written, key);
     }
 
     fn decide(&mut self, key: KeyName<'_>, locked: &mut impl LockedKey, theirs: KeyState, content: Content<'_>) {
@@ -158,9 +253,13 @@ impl<K: Keyspace> Receiver<'_, K> {
                 return site.enqueue(ALL_SITES, QueueReason::Written, key);
             }
         }
-        match is_live && locked.store(theirs, &value) {
-            true => site.enqueue(!self.sender(), QueueReason::Changed, key),
-            false => site.apply_tombstone(locked, plain(key, 0, version), self.from),
+        if !is_live || !locked.store(theirs, &value) {
+            return self.end_older_values(key, locked, version);
+        }
+        site.enqueue(!self.sender(), QueueReason::Changed, key);
+        if ours.is_none() && self.keys.has_lacked_room() {
+            // The node may have evicted this value after extending it. The sender then has a later expiry to send back.
+            site.enqueue(self.sender(), QueueReason::Tied, key);
         }
     }
 
@@ -168,7 +267,9 @@ impl<K: Keyspace> Receiver<'_, K> {
     /// started empty. Taking it would displace a key in use, which the next sync would bring back in turn.
     fn declines(&self, locked: &impl LockedKey) -> bool {
         locked.state().is_none()
-            && locked.lacks_room()
+            // A cache that is full of local keys makes room by evicting those.
+            && self.keys.has_lacked_room()
+            && locked.is_nearly_full()
             // Only the value tells whether the sender has to delete it.
             && !self.site.groups.lock().has_forgotten()
     }
@@ -189,7 +290,7 @@ impl<K: Keyspace> Receiver<'_, K> {
         is_outdated
     }
 
-    /// Answers a version that is deleted, or may be. A filter counts only if the node lacks the key.
+    /// Answers a version that is deleted, or may be. A filter of keys counts only if the node lacks the key.
     fn rejects(
         &mut self,
         key: KeyName<'_>,
@@ -206,20 +307,27 @@ impl<K: Keyspace> Receiver<'_, K> {
         let tombstone = match [site.tombstones.verdict(key, slot, version), of_groups] {
             [Some(Verdict::Deleted(tombstone)), _] | [_, Some(Verdict::Deleted(tombstone))] => {
                 self.count_conflict(content);
-                site.apply_tombstone(locked, tombstone, self.from);
+                site.apply_tombstone(self.keys, locked, tombstone, self.from);
                 tombstone
             }
-            _ if locked.state().is_some_and(|ours| ours.version.stamp == version.stamp) => return false,
+            [_, None] if locked.state().is_some_and(|ours| ours.version.stamp == version.stamp) => return false,
+            _ if locked.state().is_some_and(|ours| ours.version == version) => return false,
             _ if self.is_outdated(key, slot, version, content) => {
-                locked.state().iter().for_each(|_| site.enqueue(self.sender(), QueueReason::Changed, key));
+                if locked.state().is_some() {
+                    site.enqueue(self.sender(), QueueReason::Changed, key);
+                }
                 return true;
             }
-            _ if locked.state().is_some() => return false,
+            [_, None] if locked.state().is_some() => return false,
             [None, None] => return false,
             [Some(Verdict::Doubtful { is_binding: true }), _] | [_, Some(_)]
                 if site.horizons.owed.load(Relaxed) & self.sender() != 0 =>
             {
-                plain(key, slot, version.end())
+                let tombstone = plain(key, slot, version.end());
+                if locked.state().is_some() {
+                    site.apply_tombstone(self.keys, locked, tombstone, self.from);
+                }
+                tombstone
             }
             // Only the value tells whether a forgotten group has it.
             _ if matches!(content, Content::Offer { .. }) && site.groups.lock().has_forgotten() => return false,

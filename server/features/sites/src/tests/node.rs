@@ -3,7 +3,7 @@
 use crate::*;
 use larder_base::digest;
 use larder_base::stamp::{Stamp, Version};
-use larder_rules::SiteMode;
+use larder_rules::{SiteMode, SiteRule};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -89,7 +89,8 @@ pub struct Node {
     pub stream: RefCell<Vec<Record>>,
     /// The length of the stream that the replica has.
     pub replicated: Cell<usize>,
-    pub is_full: Cell<bool>,
+    /// `None` until a key is evicted for room.
+    pub is_full: Cell<Option<bool>>,
     /// The keys whose loads were outdated while their values stayed.
     pub outdated: RefCell<Vec<Vec<u8>>>,
     pub link_changes: RefCell<Vec<LinkChange>>,
@@ -165,7 +166,7 @@ impl Node {
     /// Creates a key with `NX`.
     pub fn lock_key(&self, name: &[u8], value: u64) {
         let version = if name.starts_with(b"p:") {
-            self.record(&self.site.invalidated(key(name), slot_of(name), self.now_ms()));
+            self.record(&self.site.invalidated(key(name), slot_of(name), true, self.now_ms()));
             Version::fragment(Version::provisional(self.now_ms()).stamp)
         } else if self.rules.has_local_locks {
             Version::local(self.now_ms())
@@ -178,7 +179,7 @@ impl Node {
 
     /// The number of the site's last invalidation in the slot of a key.
     pub fn last_invalidation(&self, name: &[u8]) -> Stamp {
-        self.site.watermarks.lock().by_site[0][usize::from(slot_of(name))]
+        self.site.own_watermarks()[usize::from(slot_of(name))]
     }
 
     fn write<'a>(&self, name: &'a [u8], edit: Edit, has_tag: bool) -> KeyWrite<'a> {
@@ -190,7 +191,7 @@ impl Node {
             old: old.map(|old| old.state),
             tags: if has_tag { &[TAG] } else { &[] },
             adds_tags: has_tag && old.is_none_or(|old| !old.has_tag),
-            deletion_wins: self.rules.deletion_wins(name),
+            rule: self.rule(key(name)).unwrap(),
             now_ms: self.now_ms(),
         }
     }
@@ -218,7 +219,8 @@ impl Node {
 
     /// Removes the members that a mask has.
     pub fn remove_members(&self, name: &[u8], mask: u64) {
-        let Some(old) = self.get(name) else { return };
+        self.site.shrunk(&self.write(name, Edit::Partial, false), vec![&mask.to_bytes()], u64::MAX);
+        let Some(old) = self.get(name).filter(|old| old.members & mask != 0) else { return };
         if old.members & !mask == 0 {
             return self.delete_by(name, Edit::Partial);
         }
@@ -228,16 +230,23 @@ impl Node {
 
     pub fn tag(&self, name: &[u8]) {
         let Some(old) = self.get(name) else { return };
-        let version = self.site.written(&self.write(name, Edit::Partial, true));
-        self.put(name, Some(Entry { has_tag: true, state: KeyState { version, ..old.state }, ..old }));
+        self.label(name, Edit::Label, Entry { has_tag: true, ..old });
+    }
+
+    fn label(&self, name: &[u8], edit: Edit, mut new: Entry) {
+        let write = self.write(name, edit, new.has_tag);
+        new.state.version = self.site.written(&write);
+        self.put(name, Some(new));
+        if let Some(metadata) = self.site.labeled(&write, new.state.version) {
+            self.record(&metadata);
+        }
     }
 
     pub fn expire(&self, name: &[u8], ttl_ms: u64) {
         let Some(old) = self.get(name) else { return };
         let expiry_ms = self.now_ms().saturating_add(ttl_ms);
-        let edit = if expiry_ms < old.state.expiry_ms { Edit::OtherTtl } else { Edit::LongerTtl };
-        let version = self.site.written(&self.write(name, edit, old.has_tag));
-        self.put(name, Some(Entry { state: KeyState { version, expiry_ms }, ..old }));
+        let edit = if expiry_ms < old.state.expiry_ms { Edit::Label } else { Edit::LongerTtl };
+        self.label(name, edit, Entry { state: KeyState { expiry_ms, ..old.state }, ..old });
     }
 
     pub fn delete(&self, name: &[u8]) {
@@ -248,8 +257,10 @@ impl Node {
     pub fn delete_by(&self, name: &[u8], edit: Edit) {
         let metadata = match self.rule(key(name)).unwrap().mode {
             _ if self.get(name).is_some_and(|old| old.state.version.is_local()) => None,
-            SiteMode::Replicate => self.site.deleted(&self.write(name, edit, false), 2),
-            SiteMode::Invalidate => Some(self.site.invalidated(key(name), slot_of(name), self.now_ms())),
+            SiteMode::Replicate => self.site.deleted(&self.write(name, edit, false)),
+            SiteMode::Invalidate => {
+                Some(self.site.invalidated(key(name), slot_of(name), name == b"p:lock", self.now_ms()))
+            }
         };
         metadata.iter().for_each(|metadata| self.record(metadata));
         self.put(name, None);
@@ -289,7 +300,7 @@ impl Keyspace for Node {
     fn rule(&self, key: KeyName<'_>) -> Option<SiteRule> {
         let says_replicate = !key.name.starts_with(b"p:");
         let mode = if says_replicate { SiteMode::Replicate } else { SiteMode::Invalidate };
-        Some(SiteRule { mode, prefix_len: 2, says_replicate })
+        Some(SiteRule { mode, prefix_len: 2, says_replicate, deletion_wins: self.rules.deletion_wins(key.name) })
     }
 
     fn lock<'a>(&'a self, key: KeyName<'a>, is_wanted: impl FnOnce(u16) -> bool) -> Option<NodeKey<'a>> {
@@ -298,6 +309,18 @@ impl Keyspace for Node {
             let is_local = self.get(key.name).is_some_and(|entry| entry.state.version.is_local());
             NodeKey { node: self, name: key.name, is_local }
         })
+    }
+
+    fn has_deletion_winner(&self) -> bool {
+        self.rules.deletion_wins != 0
+    }
+
+    fn is_empty(&self, slot: u16) -> bool {
+        self.keys.borrow().keys().all(|name| slot_of(name) != slot)
+    }
+
+    fn has_lacked_room(&self) -> bool {
+        self.is_full.get().is_some()
     }
 
     fn may_have(&self, _: Group<'_>, _: SiteMode) -> bool {
@@ -394,8 +417,8 @@ impl LockedKey for NodeKey<'_> {
         self.with_labels(|labels| visit(Value { bytes: &bytes, ..labels.clone() }));
     }
 
-    fn lacks_room(&self) -> bool {
-        self.node.is_full.get()
+    fn is_nearly_full(&self) -> bool {
+        self.node.is_full.get() == Some(true)
     }
 
     fn store(&mut self, state: KeyState, value: &Value<'_>) -> bool {
@@ -408,6 +431,13 @@ impl LockedKey for NodeKey<'_> {
         let old = self.entry();
         let united = Entry { value: value.max(old.value), members: members | old.members, state, ..old };
         members != 0 && self.change(Some(united))
+    }
+
+    fn remove_members(&mut self, state: KeyState, masks: &[&[u8]]) -> bool {
+        let old = self.entry();
+        let mask = masks.first().and_then(|mask| u64::take(&mut &mask[..]).ok()).unwrap_or(0);
+        let members = old.members & !mask;
+        members != old.members && self.change((members != 0).then_some(Entry { members, state, ..old }))
     }
 
     fn set_state(&mut self, state: KeyState) {

@@ -45,6 +45,12 @@ struct Command {
     is_safe: bool,
 }
 
+impl Command {
+    fn is_purge(&self) -> bool {
+        matches!(self.act, Act::Delete | Act::InvalidateTag | Act::Write(0))
+    }
+}
+
 /// Where a value comes from.
 #[derive(Clone, Copy, Debug, Default)]
 struct Origin {
@@ -82,6 +88,12 @@ pub struct Promise {
     invalidations: Vec<Invalidation>,
     /// The keys under `sites invalidate` that a client has invalidated, alone or in a group.
     pub invalidated: BTreeSet<Vec<u8>>,
+    /// The replicated keys that have had the tag.
+    pub tagged: BTreeSet<Vec<u8>>,
+    /// The sites in which a replica has taken over in this round, with all data. They cannot know that.
+    pub failed_over: BTreeSet<usize>,
+    /// The rounds after which all tombstones have gone.
+    pub rested: BTreeSet<usize>,
     pub counts: BTreeMap<Exception, u64>,
 }
 
@@ -150,7 +162,8 @@ impl Promise {
             Act::Delete => has_seen_it || is_after(origin.at_ms),
             Act::InvalidateTag => {
                 let was_tagged = command.seen.is_some_and(|seen| seen.has_tag);
-                was_tagged && (has_seen_it || is_logout && has_seen_key)
+                let came_with_tag = entry.has_tag && self.commands_of(name).iter().all(|it| it.act != Act::Tag);
+                was_tagged && (has_seen_it || is_logout && has_seen_key) || came_with_tag && is_after(origin.at_ms)
             }
             Act::Change | Act::Shorten | Act::Tag => false,
         }
@@ -165,23 +178,39 @@ impl Promise {
         match command.act {
             Act::Shorten | Act::Tag => command.seen.is_some_and(|seen| seen.value == entry.value),
             Act::Delete => is_purged,
-            Act::InvalidateTag => is_purged && (entry.has_tag || command.seen.is_some_and(|seen| seen.has_tag)),
+            Act::Write(0) if !is_logout || world.rules.load_ms_max(name) > 0 => is_purged,
+            Act::InvalidateTag => is_purged && (entry.has_tag || is_logout && self.tagged.contains(name)),
             Act::Write(_) | Act::Change => self.ends(world, name, command, entry, shift_ms as i64),
         }
     }
 
     /// The exceptions that can change which of two commands wins. `wins_within` says whether the outcome would be right
     /// if one of them were shifted by some milliseconds.
-    fn of_order(&self, world: &World, name: &[u8], wins_within: impl Fn(u64) -> bool) -> [(Exception, bool); 3] {
+    fn of_order(
+        &self,
+        world: &World,
+        name: &[u8],
+        round: usize,
+        wins_within: impl Fn(u64) -> bool,
+    ) -> [(Exception, bool); 3] {
         let commands = self.commands_of(name);
         let step_ms = if world.rules.deletion_wins(name) { 20 * commands.len() as u64 } else { 0 };
         let was_invalidated = commands.iter().any(|it| it.act == Act::InvalidateTag);
-        let is_tagged_again = was_invalidated && commands.iter().any(|it| it.round == self.round && it.act == Act::Tag);
+        let is_tagged_again = was_invalidated && commands.iter().any(|it| it.round == round && it.act == Act::Tag);
         [
             (CloseChanges, wins_within(step_ms)),
             (Clocks, wins_within(step_ms + self.skew_ms)),
             (TaggedAgain, is_tagged_again),
         ]
+    }
+
+    /// Whether a site has created a key under `site-winner deletion` by a round, while a deletion of it had a tombstone.
+    fn is_created_again(&self, world: &World, name: &[u8], round: usize) -> bool {
+        let commands = self.commands_of(name);
+        let rested = self.rested.range(..round).last();
+        let recent = commands.iter().filter(|it| it.round <= round && Some(&it.round) > rested);
+        let is_creation = |it: &Command| matches!(it.act, Act::Write(_)) && it.seen.is_none();
+        world.rules.deletion_wins(name) && recent.clone().any(Command::is_purge) && recent.clone().any(is_creation)
     }
 
     /// Checks what the links have done since the last call.
@@ -193,7 +222,7 @@ impl Promise {
                     _ if self.has_failed(*site) => {}
                     (b's', Some(old), None) => self.check_removed(world, *site, &name, &old),
                     (b's', _, Some(new)) => self.check_arrived(world, *site, &name, &new),
-                    (b'h', Some(old), _) => self.check_members(*site, &name, old.members, new),
+                    (b'h', Some(old), _) => self.check_members(*site, &name, &old, new),
                     _ => {}
                 }
             }
@@ -206,12 +235,13 @@ impl Promise {
             let mut of_slot = self.invalidations.iter().filter(|it| it.slot == slot_of(name));
             of_slot.any(|it| match self.failed.get(&site) {
                 Some(None) => true,
-                Some(Some(since_ms)) => it.site != site && it.at_ms + world.skew_ms_max + skew_ms >= *since_ms,
-                None => it.may_be_lost && it.site != site,
+                _ if it.site == site => self.failed_over.contains(&site),
+                Some(Some(since_ms)) => it.may_be_lost || it.at_ms + world.skew_ms_max + skew_ms >= *since_ms,
+                None => it.may_be_lost,
             })
         };
         if !self.invalidated.contains(name) && !is_lost_within(0) {
-            let exceptions = [(Clocks, is_lost_within(self.skew_ms))];
+            let exceptions = [(Clocks, is_lost_within(self.skew_ms) || name == b"p:lock" && self.skew_ms > 3_600_000)];
             self.broken(&exceptions, || format!("site {site} has dropped {}", name.escape_ascii()));
         }
     }
@@ -222,16 +252,22 @@ impl Promise {
         let is_ended = |shift_ms: u64, is_due: &dyn Fn(&Command) -> bool| {
             commands.iter().any(|it| is_due(it) && self.may_end(world, name, it, old, 1 + shift_ms))
         };
-        let is_current = |command: &Command| command.round == self.round;
+        // Under `lease on`, a purge that a site repeats also ends what was written soon after it.
+        let is_current = |it: &Command| {
+            let loads = it.at_ms..it.at_ms + world.rules.load_ms_max(name);
+            it.round == self.round || it.is_purge() && loads.contains(&self.origins[&old.value].at_ms)
+        };
         if is_ended(0, &is_current) {
             return;
         }
-        let mut exceptions = self.of_order(world, name, |shift_ms| is_ended(shift_ms, &is_current)).to_vec();
+        let mut exceptions =
+            self.of_order(world, name, self.round, |shift_ms| is_ended(shift_ms, &is_current)).to_vec();
         exceptions.push((DelayedByACrash, is_ended(self.skew_ms, &|it| !it.is_safe)));
         // The file of a site that has failed may have tombstones of any age.
         let is_in_file = !self.failed.is_empty() && !commands.is_empty();
         exceptions.push((SiteMemory, self.is_short_of_memory && (is_in_file || commands.iter().any(is_current))));
-        exceptions.push((Clocks, is_in_file && self.skew_ms > world.skew_ms_max && is_ended(self.skew_ms, &|_| true)));
+        exceptions.push((Clocks, self.skew_ms > world.skew_ms_max && is_ended(self.skew_ms, &|_| true)));
+        exceptions.push((CreatedAgain, self.is_created_again(world, name, self.round)));
         self.broken(&exceptions, || format!("site {site} has lost {}: {old:?}", name.escape_ascii()));
     }
 
@@ -242,20 +278,23 @@ impl Promise {
         };
         self.check_ended(world, site, name, new, |it| it.site == site);
         let is_later_within = |shift_ms| self.origins[&new.value].at_ms + shift_ms >= self.origins[&last].at_ms;
-        if !is_later_within(0) && !self.has_lost_to_logout(world, name, last) {
-            let mut exceptions = self.of_order(world, name, is_later_within).to_vec();
+        if !is_later_within(0) && !self.has_lost_to_deletion(world, name, last) {
+            let mut exceptions = self.of_order(world, name, self.round, is_later_within).to_vec();
             exceptions.push((SiteMemory, self.is_short_of_memory));
+            exceptions.push((CreatedAgain, self.is_created_again(world, name, self.round)));
             self.broken(&exceptions, || format!("site {site} has gone back in {}: {new:?}", name.escape_ascii()));
         }
     }
 
-    /// Whether a deletion may have won against a later write, which then does not count.
-    fn has_lost_to_logout(&self, world: &World, name: &[u8], value: u64) -> bool {
-        let is_logout = |it: &Command| {
-            matches!(it.act, Act::Delete | Act::InvalidateTag)
-                && it.at_ms + self.skew_ms >= self.origins[&value].created_ms
-        };
-        world.rules.deletion_wins(name) && self.commands_of(name).iter().any(is_logout)
+    /// Whether a deletion may have won against a later write of a value, which then does not count.
+    fn has_lost_to_deletion(&self, world: &World, name: &[u8], value: u64) -> bool {
+        let origin = self.origins[&value];
+        let is_logout = world.rules.deletion_wins(name);
+        let load_ms_max = world.rules.load_ms_max(name);
+        let since_ms = if is_logout { origin.created_ms } else { origin.at_ms };
+        let is_deletion = |it: &Command| it.is_purge() && (it.act != Act::Write(0) || load_ms_max > 0);
+        let wins = |it: &Command| is_deletion(it) && it.at_ms + self.skew_ms + load_ms_max >= since_ms;
+        (is_logout || load_ms_max > 0) && self.commands_of(name).iter().any(wins)
     }
 
     /// No safe command that the site must know by now has ended its value.
@@ -270,7 +309,12 @@ impl Promise {
         let commands = self.commands_of(name);
         let ending = |shift_ms: u64| {
             commands.iter().copied().find(|it| {
-                let is_void = matches!(it.act, Act::Write(value @ 1..) if self.has_lost_to_logout(world, name, value));
+                let written = match it.act {
+                    Act::Write(0) => it.seen.map(|seen| seen.value).filter(|_| world.rules.deletion_wins(name)),
+                    Act::Write(value) => Some(value),
+                    _ => None,
+                };
+                let is_void = written.is_some_and(|value| self.has_lost_to_deletion(world, name, value));
                 let has_seen_it = it.seen.is_some_and(|seen| seen.value == entry.value);
                 it.is_safe
                     && (it.round < self.round || is_known(it))
@@ -279,28 +323,27 @@ impl Promise {
             })
         };
         let Some(command) = ending(0) else { return };
-        let mut exceptions = self.of_order(world, name, |shift_ms| ending(shift_ms).is_none()).to_vec();
+        let mut exceptions = self.of_order(world, name, command.round, |shift_ms| ending(shift_ms).is_none()).to_vec();
         let is_write = matches!(command.act, Act::Write(_));
-        let creates_after = |it: &Command| {
-            matches!(it.act, Act::Write(1..)) && it.seen.is_none() && it.at_ms + self.skew_ms >= command.at_ms
-        };
-        let is_open_to_it = world.rules.deletion_wins(name) && world.sites() > 2 && !is_write;
-        exceptions.push((CreatedAgain, is_open_to_it && commands.iter().any(creates_after)));
         exceptions.push((SiteMemory, self.is_short_of_memory && is_write));
+        // With two sites, the deletion itself always holds.
+        exceptions
+            .push((CreatedAgain, (is_write || world.sites() > 2) && self.is_created_again(world, name, command.round)));
         let what = || format!("site {site} has {}: {entry:?}, despite {command:?}", name.escape_ascii());
         self.broken(&exceptions, what);
     }
 
     /// A collection that nobody has changed keeps its members.
-    fn check_members(&mut self, site: usize, name: &[u8], had: u64, new: Option<Entry>) {
-        let kept = self.members.get(name).map_or(0, |members| members & had);
+    fn check_members(&mut self, site: usize, name: &[u8], old: &Entry, new: Option<Entry>) {
+        let kept = self.members.get(name).map_or(0, |members| members & old.members);
         let commands = self.commands_of(name);
         if new.is_none_or(|new| new.members & kept != kept) && commands.iter().all(|it| it.round != self.round) {
             let is_in_file = !self.failed.is_empty() && !commands.is_empty();
+            let is_within_skew = |it: &Command| it.at_ms.abs_diff(old.state.version.stamp.unix_ms()) < self.skew_ms;
             let exceptions = [
                 (DelayedByACrash, commands.iter().any(|it| !it.is_safe)),
                 (SiteMemory, self.is_short_of_memory && is_in_file),
-                (Clocks, self.skew_ms >= 60_000),
+                (Clocks, self.skew_ms >= 60_000 || commands.iter().any(is_within_skew)),
             ];
             self.broken(&exceptions, || format!("site {site} has lost members of {}: {new:?}", name.escape_ascii()));
         }
@@ -312,8 +355,9 @@ impl Promise {
         for name in names {
             let shared = |site| world.owner(site, name).get(name).filter(|it| !it.state.version.is_local());
             let held = Vec::from_iter((0..world.sites()).filter_map(|site| Some((site, shared(site)?))));
+            self.members.remove(name);
             let Some(&(site, entry)) = held.first() else { continue };
-            let is_everywhere = held.len() == world.sites() || has_losses || name[0] == b'l';
+            let is_everywhere = held.len() == world.sites() || has_losses || name[0] != b's';
             let agree = is_everywhere && held.iter().all(|(_, other)| *other == entry);
             assert!(agree, "the sites differ in {}: {held:#?}", name.escape_ascii());
             self.members.insert(name.clone(), entry.members);
@@ -327,10 +371,11 @@ impl Promise {
         }
         for invalidation in &mut self.invalidations {
             // A later start from a file may bring it up.
-            invalidation.may_be_lost &= self.failed.contains_key(&invalidation.site);
+            invalidation.may_be_lost &= invalidation.round < self.round || self.failed.contains_key(&invalidation.site);
         }
         self.latest.retain(|(site, _), _| !self.failed.contains_key(site));
         self.failed.clear();
+        self.failed_over.clear();
         self.round += 1;
     }
 

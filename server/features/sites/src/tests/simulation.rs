@@ -20,7 +20,7 @@ const KEYS: usize = 14;
 const LARGE_BUDGET: usize = 1 << 20;
 
 /// Seeds that once failed.
-const REGRESSIONS: &[u64] = &[55_264_706_412];
+const REGRESSIONS: &[u64] = &[55_264_706_412, 72_738_131_227, 433_570_875_990, 569_116_203_928, 666_294_546_760];
 
 fn name(prefix: &str, number: usize) -> Vec<u8> {
     format!("{prefix}{number}").into_bytes()
@@ -38,6 +38,8 @@ struct Row {
     changed: Option<(usize, Stamp)>,
     /// Whether that invalidation was in no replica or file when its node failed.
     is_lost: bool,
+    /// Whether its site has failed in that round, after a wrong clock. It may then take a number for the second time.
+    is_misnumbered: bool,
 }
 
 struct Simulation {
@@ -149,11 +151,16 @@ impl Simulation {
         match (random.below(38), old) {
             (0..4, _) if self.has_losses => {
                 node.evict(&key);
-                node.is_full.set(number.is_multiple_of(2));
+                node.is_full.set(Some(number.is_multiple_of(2)));
             }
             (4..20, _) if may_change => {
+                let has_tag = random.once_in(3);
+                if has_tag && old.is_some_and(|old| !old.has_tag) {
+                    promise.command(world, site, &key, Act::Tag);
+                }
                 promise.command(world, site, &key, Act::Write(self.last_value));
-                node.set(&key, self.last_value, random.once_in(3), ttl_ms);
+                promise.tagged.extend(has_tag.then(|| key.clone()));
+                node.set(&key, self.last_value, has_tag, ttl_ms);
             }
             (20..26, _) if may_change => {
                 promise.command(world, site, &key, Act::Delete);
@@ -166,6 +173,7 @@ impl Simulation {
             (27, Some(_)) if may_change => {
                 promise.command(world, site, &key, Act::Tag);
                 node.tag(&key);
+                promise.tagged.insert(key);
             }
             (28..36, _) if may_change && is_shorter => {
                 promise.command(world, site, &key, Act::Shorten);
@@ -185,6 +193,7 @@ impl Simulation {
         let is_change = match random.below(16) {
             0..4 if self.has_losses => {
                 node.evict(&key);
+                node.is_full.set(Some(number.is_multiple_of(2)));
                 // A merge is a write, too.
                 old.is_some_and(|old| old.value > self.round_start && old.state.version.revision > 31)
             }
@@ -244,7 +253,7 @@ impl Simulation {
         let key = name("p:", number);
         self.last_value += 1;
         let changed = Some((site, self.world.owner(site, &key).last_invalidation(&key)));
-        self.rows[number] = Row { value: self.last_value, changed, is_lost: false };
+        self.rows[number] = Row { value: self.last_value, changed, ..Row::default() };
         self.promise.invalidated.insert(key);
     }
 
@@ -299,7 +308,13 @@ impl Simulation {
                 self.world.skews_ms[site] = self.skews_ms[self.random.below(self.skews_ms.len())];
                 self.promise.skew_ms = self.promise.skew_ms.max(self.world.skews_ms[site]);
             }
-            5 => self.world.advance(self.random.below_u64(30_000)),
+            5 => {
+                // A connection that lasts this long has had a greeting.
+                for pair in Vec::from_iter(self.world.connections.keys().copied()) {
+                    self.world.greet(pair);
+                }
+                self.world.advance(self.random.below_u64(30_000));
+            }
             6 => {
                 self.promise.queue_ends(site);
                 self.world.move_slot(self.random.below(SLOTS.into()) as u16, shard);
@@ -314,6 +329,7 @@ impl Simulation {
             }
             11 if site == victim => {
                 self.world.nodes[&shard].replicate();
+                self.promise.failed_over.insert(site);
                 self.restart(shard, Start::Replica);
             }
             kind if self.has_losses && site == victim => {
@@ -346,10 +362,13 @@ impl Simulation {
     fn check_rows(&mut self) {
         for (number, row) in self.rows.iter_mut().enumerate() {
             let key = name("p:", number);
+            row.is_misnumbered |=
+                self.promise.skew_ms > 0 && row.changed.is_some_and(|(by, _)| self.promise.has_failed(by));
             for site in 0..self.world.sites() {
                 let node = self.world.owner(site, &key);
                 if node.get(&key).is_some_and(|cached| cached.value != row.value) {
-                    let exceptions = [(Exception::LostWithItsNode, row.is_lost)];
+                    let exceptions =
+                        [(Exception::LostWithItsNode, row.is_lost), (Exception::Clocks, row.is_misnumbered)];
                     self.promise.broken(&exceptions, || format!("site {site} has an outdated p:{number}"));
                 }
             }
@@ -377,9 +396,10 @@ impl Simulation {
             self.world.heal();
             if self.random.once_in(2) || self.promise.is_short_of_memory {
                 self.world.rest();
+                self.promise.rested.insert(self.promise.round);
             }
-            self.promise.check_round(&self.world, &names, self.has_losses);
             self.check_rows();
+            self.promise.check_round(&self.world, &names, self.has_losses);
             self.fragments.clear();
             self.round_start = self.last_value;
             self.changing = self.random.next();

@@ -3,6 +3,7 @@
 use super::node::{Node, Record, Rules, SLOTS, slot_of};
 use crate::messages::Change;
 use crate::*;
+use larder_base::stamp::Stamp;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// A site and one of its shards.
@@ -38,6 +39,8 @@ pub struct World {
     pub skew_ms_max: u64,
     pub rules: Rules,
     pub now_ms: u64,
+    /// The watermarks that nodes have written to their disks while a link was late.
+    noted: BTreeMap<Shard, Vec<Stamp>>,
     budget: usize,
     started: u64,
 }
@@ -49,10 +52,20 @@ impl World {
     }
 
     pub fn with_rules(shards: &[usize], budget: usize, rules: Rules) -> World {
-        let (nodes, connections, cuts) = Default::default();
+        let (nodes, connections, cuts, noted) = Default::default();
         let skews_ms = vec![0; shards.len()];
-        let mut world =
-            World { nodes, connections, cuts, skews_ms, skew_ms_max: 5000, rules, now_ms: 1 << 40, budget, started: 0 };
+        let mut world = World {
+            nodes,
+            connections,
+            cuts,
+            noted,
+            skews_ms,
+            skew_ms_max: 5000,
+            rules,
+            now_ms: 1 << 40,
+            budget,
+            started: 0,
+        };
         for (site, count) in shards.iter().enumerate() {
             world.start_site(site, *count);
         }
@@ -110,9 +123,11 @@ impl World {
 
     pub fn advance(&mut self, ms: u64) {
         self.now_ms += ms;
-        for ((site, _), node) in &self.nodes {
-            node.now_ms.set(self.now_ms + self.skews_ms[*site]);
-            node.links.borrow_mut().maintain(&node.site, node);
+        for (shard, node) in &self.nodes {
+            node.now_ms.set(self.now_ms + self.skews_ms[shard.0]);
+            if node.links.borrow_mut().maintain(&node.site, node).iter().any(LinkReport::is_late) && ms >= 1000 {
+                self.noted.insert(*shard, node.site.own_watermarks());
+            }
             node.site.publish_readiness(node);
             node.site.sweep(node);
             assert!(node.site.used_bytes() <= self.budget + 200, "over budget: {}", node.site.used_bytes());
@@ -271,8 +286,9 @@ impl World {
         new.link_changes.swap(&old.link_changes);
         (0..SLOTS).filter(|slot| !new.slots.borrow().contains(slot)).for_each(|slot| new.apply(Record::Erase(slot)));
         match start {
-            Start::Saved => new.site.loaded(old.site.own_watermarks()),
-            Start::Empty | Start::File(_) => new.site.loaded(None),
+            Start::Saved => new.site.loaded(old.site.own_watermarks(), true),
+            Start::File(_) => new.site.loaded(self.noted.get(&shard).cloned().unwrap_or_default(), false),
+            Start::Empty => new.site.loaded(Vec::new(), false),
             Start::Replica => new.site.follows_primary(),
         }
         new.serve();

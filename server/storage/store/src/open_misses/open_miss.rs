@@ -236,6 +236,8 @@ pub struct OpenMiss {
     /// What the last write was, until someone takes it.
     pub last_answer: Option<Answer>,
     pub fill: Option<CollectionFill>,
+    /// Whether the last read that has missed the key could have found a collection.
+    pub may_be_collection: bool,
     /// The last discarded value, if an increment may still prove it to be a counter.
     pub discarded_integer: Option<DiscardedInteger>,
 }
