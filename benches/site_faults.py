@@ -8,10 +8,14 @@ from contextlib import ExitStack
 
 from compression import row, table
 from servers import BenchmarkError, Server, wait_until
-from site_pair import SESSIONS, TTL_SECONDS, Sites, session_key, wait_for_marker
+from site_pair import SESSIONS, TTL_SECONDS, Sites, save_and_stop, session_key, wait_for_marker
 from throttle import Throttle
 
 IDLE_SECONDS = 8
+PRODUCT_RULE = "CACHE.RULE SET product: sites invalidate"
+
+# A node keeps its invalidations for 10 s after their delivery.
+QUEUE_SECONDS = 15
 
 
 def settle(sites: Sites) -> None:
@@ -81,17 +85,54 @@ def partial_writes(sites: Sites, count: int) -> int:
     return for_each(sites.east, count, "HGET # user").count("ann")
 
 
-def idle_crash(sites: Sites, count: int) -> int:
-    rule = "CACHE.RULE SET product: sites invalidate"
+def load_products(sites: Sites, count: int, deleting: list[Server]) -> None:
+    """Both sites load the same products, and some delete others."""
     for node in sites.nodes:
-        node.call(rule)
+        node.call(PRODUCT_RULE)
     sites.wait_until_idle()
-    for_each(sites.east, count, "SET product:# loaded")
-    wait_for_marker(*sites.nodes)
-    sites.restart_west()
-    sites.west.call(rule)
+    for node in sites.nodes:
+        for_each(node, count, "GET product:#")
+        for_each(node, count, "SET product:# loaded")
+    for node in deleting:
+        for_each(node, 50, "DEL product:#:other")
     settle(sites)
-    return for_each(sites.east, count, "TTL product:#").count(-1)
+    time.sleep(QUEUE_SECONDS)
+
+
+def products_kept(node: Server, count: int) -> int:
+    return for_each(node, count, "TTL product:#").count(-1)
+
+
+def crash_after(sites: Sites, count: int, deleting: list[Server]) -> int:
+    load_products(sites, count, deleting)
+    sites.restart_west()
+    sites.west.call(PRODUCT_RULE)
+    settle(sites)
+    return products_kept(sites.east, count)
+
+
+def idle_crash(sites: Sites, count: int) -> int:
+    return crash_after(sites, count, [])
+
+
+def crash_after_deletions_in_east(sites: Sites, count: int) -> int:
+    return crash_after(sites, count, [sites.east])
+
+
+def crash_after_deletions_in_both(sites: Sites, count: int) -> int:
+    return crash_after(sites, count, sites.nodes)
+
+
+def added_site(sites: Sites, count: int) -> int:
+    load_products(sites, count, sites.nodes)
+    north = sites.add_north()
+    for node in [*sites.nodes, north]:
+        node.call(PRODUCT_RULE)
+    for node in sites.nodes * 2:
+        wait_for_marker(north, node)
+        wait_for_marker(node, north)
+    settle(sites)
+    return min(products_kept(node, count) for node in sites.nodes)
 
 
 def old_snapshot(sites: Sites, count: int) -> int:
@@ -111,6 +152,9 @@ FAULTS = [
     ("Aged; eviction, with the link up", eviction, 10_000, "sessions"),
     ("`HSET` before it is warm", partial_writes, 200, "hashes whole"),
     ("A crash without any write", idle_crash, 5000, "keys under `sites invalidate`"),
+    ("A crash after deletions in east", crash_after_deletions_in_east, 1000, "keys under `sites invalidate`"),
+    ("A crash after deletions in both sites", crash_after_deletions_in_both, 1000, "keys under `sites invalidate`"),
+    ("A third site is added", added_site, 1000, "keys under `sites invalidate`, as does west"),
     ("A restart from its snapshot", old_snapshot, 2000, "overwritten values expired"),
 ]
 
@@ -134,10 +178,9 @@ def measure_restart(stack: ExitStack, larder: list[str], _: argparse.Namespace) 
     throttle = Throttle(megabits_per_second=1000)
     sites = Sites(stack, larder, is_distant=True, throttle=throttle)
     sites.add_sessions(SESSIONS)
-    sites.west.call("CONFIG", "SET", "save", "3600 1")
     settle(sites)
     before = throttle.passed_bytes
-    sites.stop_west()
+    save_and_stop(sites.west)
     sites.restart_west()
     settle(sites)
     table("Orderly restart", "Exchanged")

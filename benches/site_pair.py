@@ -36,19 +36,40 @@ class Sites:
         if throttle:
             endpoints = throttle.listen(stack, endpoints)
         east, west = (f"127.0.0.1:{port}" for port in endpoints)
-        self.east = Server(stack, [*larder, "--site", "east", "--site-peer", f"west {west}"], ports[0])
+        self._stack = stack
+        self._larder = larder
+        self._peers = {"east": east, "west": west}
+        self._east_command = self._command("east")
+        self.east = Server(stack, self._east_command, ports[0])
         self.east.call(RULE)
-        folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="larder-"))
-        self._west_command = [*larder, "--site", "west", "--site-peer", f"east {east}", "--dir", folder]
+        self._west_command = self._command("west")
         self._west_port = ports[1]
         self._west_stack = stack.enter_context(ExitStack())
         self.restart_west()
         self.wait_until_idle()
         wait_for_marker(self.east, self.west)
 
-    def stop_west(self) -> None:
-        os.kill(self.west.pid, signal.SIGTERM)
-        wait_until("west has stopped", lambda: os.waitid(os.P_PID, self.west.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT))
+    def _command(self, name: str) -> list[str]:
+        folder = self._stack.enter_context(tempfile.TemporaryDirectory(prefix="larder-"))
+        command = [*self._larder, "--site", name, "--dir", folder]
+        for peer, address in self._peers.items():
+            if peer != name:
+                command += ["--site-peer", f"{peer} {address}"]
+        return command
+
+    def add_north(self) -> Server:
+        """Restarts east and west with their keys and a third peer, and starts that one empty."""
+        [port] = free_ports(1)
+        peer = ["--site-peer", f"north 127.0.0.1:{port}"]
+        save_and_stop(self.east)
+        self.east = Server(self._stack, [*self._east_command, *peer], self.east.port)
+        wait_until("east has loaded its files", lambda: self.east.call(RULE))
+        save_and_stop(self.west)
+        self._west_command += peer
+        self.restart_west()
+        north = Server(self._stack, self._command("north"), port)
+        north.call(RULE)
+        return north
 
     def restart_west(self) -> None:
         """Kills west if it runs, and starts it with the files that it has saved."""
@@ -70,6 +91,12 @@ class Sites:
             return all(link["state"] == "up" and link["queue_bytes"] == "0" for link in map(link_of, self.nodes))
 
         wait_until("the links are up and idle", is_idle)
+
+
+def save_and_stop(node: Server) -> None:
+    node.call("CONFIG", "SET", "save", "3600 1")
+    os.kill(node.pid, signal.SIGTERM)
+    wait_until("the node has stopped", lambda: os.waitid(os.P_PID, node.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT))
 
 
 def link_of(node: Server) -> dict[str, str]:
