@@ -362,7 +362,7 @@ pub const RULE_FIELDS: &[RuleField] = &[
     },
     RuleField {
         name: "site-locks",
-        doc: "local or refuse, with 'sites replicate': whether the keys that SET NX and its relatives create stay in \
+        doc: "local, or refuse with 'sites replicate': whether the keys that SET NX and its relatives create stay in \
               their site, or these commands get an error. By default each site decides them alone, and the keys cross.",
         parse: |policy, text| {
             let is_local = is_first_of(text, &["local", "refuse"])?;
@@ -581,7 +581,9 @@ impl RulePolicy {
     fn check_sites(&self) -> Result<(), RuleError> {
         let problem = if self.site_winner.is_some() && !self.has_versions() {
             "site-winner needs 'sites replicate'"
-        } else if self.site_locks.is_some() && !self.has_versions() {
+        } else if self.site_locks == Some(SiteLocks::Local) && self.sites.is_none() {
+            "site-locks needs 'sites replicate' or 'sites invalidate'"
+        } else if self.site_locks == Some(SiteLocks::Refuse) && !self.has_versions() {
             "site-locks needs 'sites replicate'"
         } else if self.only_deletions_cross && self.sites != Some(SiteMode::Invalidate) {
             "site-invalidate-on needs 'sites invalidate'"

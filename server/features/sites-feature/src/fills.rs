@@ -2,16 +2,14 @@
 //!
 //! A change crosses, while a fill stays here. A write is a fill if it answers a lease or a recent miss, here or on a
 //! replica. A transaction or script may delete a key in order to fill it, so such a deletion waits for the end of the run.
-//!
-//! A key that `NX` creates without a miss may be a lock. Its version is a fragment, and its changes spare the locks of other sites.
 
 use crate::filler::{Filler, end_fill};
 use crate::held::NO_KEY;
 use crate::keyspace::state_of;
-use crate::local_writes::{STATED, StatedIntent, name_of, set_version, string_digest};
+use crate::local_writes::{name_of, string_digest};
+use crate::locks;
 use crate::records;
 use crate::state::Sites;
-use larder_base::stamp::Version;
 use larder_commands::cache::{answers_lease, miss_rule};
 use larder_commands::prelude::*;
 use larder_engine::replication::record_also;
@@ -47,39 +45,18 @@ fn is_discarded_fill(keys: &mut LockedKeys<'_>, key: Key<'_>, existed: bool) -> 
     if existed { answer.own_ms.is_some_and(|own_ms| own_ms < 2 * miss.fill_ms_max()) } else { answer.ends_load }
 }
 
-fn is_lock(before: KeyBefore) -> bool {
-    before.state.is_some_and(|(version, _)| version.is_fragment())
-}
-
-/// Marks a key that a write has made a lock, or no longer one. Returns whether the write takes, renews or frees a lock.
-fn follow_lock(commit: &mut Commit<'_, '_>, write: &Write<'_>, before: KeyBefore, is_change: bool) -> bool {
-    let plain = Version::provisional(commit.keys.context().now_ms);
-    let was_lock = is_lock(before);
-    let Some(new) = commit.keys.entry(write.key).map(state_of) else { return was_lock };
-    let is_lock = if before.state.is_none() {
-        // Nothing is loaded between a read and a write of one script.
-        let is_in_script = commit.command.is_some_and(|(session, _)| session.in_script());
-        (write.operation == KeyOperation::Lock || STATED.get() == Some(StatedIntent::Creation))
-            && (is_change || is_in_script)
-    } else {
-        was_lock && (!is_change || before.digest.is_some() && before.digest == string_digest(commit.keys, write.key))
-    };
-    if is_lock != new.version.is_fragment() {
-        set_version(commit, write, if is_lock { Version::fragment(plain.stamp) } else { plain });
-    }
-    is_lock
-}
-
 impl Sites {
     /// Looks at a key before a write. The length of a collection serves as its digest.
     pub fn admit_invalidating(&self, cx: &mut Ctx<'_>, write: &Write<'_>, rule: SiteRule) -> KeyBefore {
         let Write { db, key, operation, .. } = *write;
         let state = cx.store.peek(key).map(state_of);
         let is_write = operation == KeyOperation::Write;
-        let digest = match cx.command.group.is_on_collections() {
-            true => collection_len(&cx.store, key),
-            false if is_write => string_digest(&cx.store, key),
-            false => None,
+        let digest = if cx.command.group.is_on_collections() {
+            collection_len(&cx.store, key)
+        } else if is_write {
+            string_digest(&cx.store, key)
+        } else {
+            None
         };
         KeyBefore {
             state: state.map(|state| (state.version, state.expiry_ms)),
@@ -96,7 +73,7 @@ impl Sites {
         let existed = before.state.is_some();
         let exists = commit.keys.entry(key).is_some();
         let is_change = match operation {
-            KeyOperation::Delete => is_lock(before) || !self.defer_deletion(commit, write, !existed),
+            KeyOperation::Delete => locks::is_release(write, before) || !self.defer_deletion(commit, write, !existed),
             KeyOperation::Expiry | KeyOperation::FieldExpiry if !existed => return self.note_lookup(commit, key.bytes),
             KeyOperation::Expiry | KeyOperation::FieldExpiry => {
                 end_fill(commit.keys.open_miss(key), None);
@@ -114,7 +91,7 @@ impl Sites {
         let writes_cross =
             || commit.engine.rules.with_rule(key.bytes, |rule| rule.policy.only_deletions_cross) != Some(true);
         let crosses = is_change && (is_deletion || writes_cross());
-        let is_of_lock = follow_lock(commit, write, before, is_change);
+        let is_of_lock = locks::follow(commit, write, before, is_change);
         if crosses {
             self.queue_invalidation(commit, name_of(db, key), key.place.slot, is_of_lock);
         }
@@ -149,13 +126,11 @@ impl Sites {
 
     /// Lets the deletions of a transaction or script cross that no fill has followed.
     pub fn send_deferred_deletions(&self, engine: &Engine) {
+        locks::end_script();
         for (db, name) in DEFERRED.take().into_keys() {
             let key = engine.store.key(&name);
             let metadata = self.site.invalidated(name_of(db, key), key.place.slot, false, engine.clock.now_ms());
-            records::with_command(engine, &metadata, |words| {
-                engine.replication.record_unsolicited(&engine.store, key.place.stripe(), db, words)
-            });
-            self.wake_links();
+            self.record_apart(engine, db, key, &metadata);
         }
     }
 
@@ -211,6 +186,9 @@ impl Sites {
         // `EXPIRE` and its relatives are no reads, unlike `GETEX`.
         if !keys.holds(stripe) || command.group == CommandGroup::Generic && command.flags.contains(Flags::WRITE) {
             return;
+        }
+        if session.in_script() && command.group == CommandGroup::String {
+            locks::note_script_read(key);
         }
         let client = client_of(session);
         match keys.entry(key).map(|entry| entry.object().is_some()) {

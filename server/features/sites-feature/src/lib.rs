@@ -12,6 +12,7 @@ mod info;
 mod keyspace;
 mod lifecycle;
 mod local_writes;
+mod locks;
 mod monitoring;
 mod notes;
 mod records;

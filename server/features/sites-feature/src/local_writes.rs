@@ -15,7 +15,7 @@ use larder_engine::session::WriteCause;
 use larder_engine::write::{Commit, KeyBefore, Write, WriteSubscriber};
 use larder_operations::recording::record_version;
 use larder_rules::{SiteLocks, SiteMode, SiteRule, SiteWinner};
-use larder_sites::{Edit, Group, GroupTarget, KeyName, KeyState, KeyWrite, Keyspace};
+use larder_sites::{Edit, Group, GroupTarget, KeyName, KeyState, KeyWrite, Keyspace, Metadata};
 use larder_store::{ExpiryPlan, Key, LockedKeys, WriteTime};
 use std::cell::Cell;
 use std::sync::atomic::Ordering::Relaxed;
@@ -59,7 +59,7 @@ pub fn string_digest(keys: &LockedKeys<'_>, key: Key<'_>) -> Option<u64> {
     Some(digest_of(entry) ^ u64::from(labels.flags) ^ tags_digest(&labels.tags))
 }
 
-fn locks_of(engine: &Engine, key: Key<'_>) -> Option<SiteLocks> {
+pub fn locks_of(engine: &Engine, key: Key<'_>) -> Option<SiteLocks> {
     engine.rules.with_rule(key.bytes, |rule| rule.policy.site_locks)?
 }
 
@@ -178,8 +178,9 @@ impl WriteSubscriber for Sites {
         let shrunk = |key, members, expiry_ms| {
             let Some(rule) = rule(key) else { return };
             let write = key_write(&cx.store, cx.session.db, key, rule, cx.store.entry(key).map(state_of));
-            self.site.shrunk(&write, members, expiry_ms);
-            self.wake_links();
+            if let Some(metadata) = self.site.shrunk(&write, members, expiry_ms) {
+                self.record_apart(cx.engine, cx.session.db, key, &metadata);
+            }
         };
         match intent {
             Intent::Create(_) => STATED.set(Some(StatedIntent::Creation)),
@@ -261,10 +262,7 @@ impl WriteSubscriber for Sites {
             self.has_lacked_room.store(true, Relaxed);
         }
         if let Some(metadata) = self.site.lost(name, key.place.slot, rule.prefix_len, version) {
-            records::with_command(engine, &metadata, |words| {
-                engine.replication.record_unsolicited(&engine.store, key.place.stripe(), db, words)
-            });
-            self.wake_links();
+            self.record_apart(engine, db, key, &metadata);
         }
     }
 
@@ -295,6 +293,14 @@ impl WriteSubscriber for Sites {
 }
 
 impl Sites {
+    /// Records metadata about a locked key outside the commit of a command, and wakes the links.
+    pub fn record_apart(&self, engine: &Engine, db: usize, key: Key<'_>, metadata: &Metadata<'_>) {
+        records::with_command(engine, metadata, |words| {
+            engine.replication.record_unsolicited(&engine.store, key.place.stripe(), db, words)
+        });
+        self.wake_links();
+    }
+
     /// Not inlined, so that the commit of a fast path returns at once.
     #[inline(never)]
     fn follow(&self, commit: &mut Commit<'_, '_>, mut write: Write<'_>, before: &KeyBefore) {

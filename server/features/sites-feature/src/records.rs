@@ -7,11 +7,11 @@ use larder_engine::feature::RecordPlace;
 use larder_sites::{Metadata, Site, Wire};
 use larder_wire::slot::SLOTS;
 
-/// A **record** has a prefix, and then any number of [`Metadata`] items. Earlier versions pass over those with the second.
-const PREFIXES: [&[u8]; 2] = [b"larder-site:", b"larder-site-2:"];
+/// A **record** has a prefix, and then any number of [`Metadata`] items. Earlier versions pass over the prefixes of later formats.
+const PREFIXES: [&[u8]; 3] = [b"larder-site:", b"larder-site-2:", b"larder-site-3:"];
 
 fn prefix_of(metadata: &Metadata<'_>) -> &'static [u8] {
-    PREFIXES[usize::from(!metadata.is_in_first_format())]
+    PREFIXES[metadata.format()]
 }
 
 /// A record is closed once it has this many bytes.

@@ -3,7 +3,6 @@
 //! That is how clients save a hash. As a deletion and a new key, it would undo a logout in another site. So a deletion in
 //! such a run gets its tombstone at the end, if the key is still missing.
 
-use crate::records;
 use crate::state::Sites;
 use larder_engine::Engine;
 use larder_rules::SiteRule;
@@ -53,11 +52,8 @@ impl Sites {
                 now_ms,
             };
             if let Some(metadata) = self.site.deleted(&write) {
-                records::with_command(engine, &metadata, |words| {
-                    engine.replication.record_unsolicited(&engine.store, place.stripe(), key.db.into(), words)
-                });
+                self.record_apart(engine, key.db.into(), engine.store.key(&key.name), &metadata);
             }
-            self.wake_links();
         }
     }
 }

@@ -158,6 +158,6 @@ pub trait LockedKey {
     /// Lets the value be served stale, for `stale_ms` if it has no TTL.
     fn make_stale(&mut self, stale_ms: u64);
 
-    /// Like [`Keyspace::record`], atomically with the changes of the key.
-    fn record(&mut self, metadata: &Metadata<'_>);
+    /// Like [`Keyspace::record`], atomically with the changes of the key. `None` is a tombstone that was no news.
+    fn record(&mut self, metadata: Option<Metadata<'_>>);
 }

@@ -17,6 +17,7 @@ mod messages;
 mod metadata;
 mod receive;
 mod settlement;
+mod shrinks;
 mod site;
 mod sweep;
 mod sync;

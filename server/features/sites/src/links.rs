@@ -133,7 +133,9 @@ impl Links {
             sender.assembly.1 = Vec::new();
         }
         site.tombstones.shrink_to(site.budget() / 4, 0);
-        if reports.iter().any(|report| report.unlinked_slots > 0 || report.lag_ms > SETTLE_MS / 2) {
+        let has_jumped =
+            self.sent_invalidations.back().is_some_and(|(at_ms, _)| at_ms.abs_diff(now_ms) > SETTLE_MS / 2);
+        if has_jumped || reports.iter().any(|report| report.unlinked_slots > 0 || report.lag_ms > SETTLE_MS / 2) {
             // The next primary of the other site will need the last invalidations again.
             self.sent_invalidations.clear();
             return reports;

@@ -45,12 +45,10 @@ impl Site {
             return;
         }
         if written_ms(keys, key, version) - purge.stamp.unix_ms() < locked.load_ms_max() {
-            let kind = TombstoneKind { is_binding: true, ..TombstoneKind::default() };
+            let kind = TombstoneKind::binding(0);
             let metadata = self.bury(Tombstone { key, slot, kind, bound: version.beyond_revisions() }, ALL_SITES);
             locked.withdraw();
-            if let Some(metadata) = metadata {
-                locked.record(&metadata);
-            }
+            locked.record(metadata);
         }
     }
 }

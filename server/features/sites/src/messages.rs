@@ -8,8 +8,8 @@ use std::ops::Range;
 /// The version of these messages.
 pub const PROTOCOL: u8 = 1;
 
-/// How many kinds of [`Change`] this version knows. `3ac0d07` does not tell, and lacks the last two.
-pub const CHANGES_KNOWN: u8 = 16;
+/// How many kinds of [`Change`] this version knows. `3ac0d07` does not tell, and lacks the last one and [`Metadata::Shrink`].
+pub const CHANGES_KNOWN: u8 = 15;
 
 /// A key of a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -102,7 +102,7 @@ pub enum Change<'a> {
     RequestSync {
         slots: Range<u16>,
     },
-    /// A tombstone or an era.
+    /// A tombstone, a shrink or an era.
     History {
         metadata: Metadata<'a>,
     },
@@ -142,19 +142,11 @@ pub enum Change<'a> {
         state: KeyState,
         digest: u64,
     },
-    /// An `Invalidate` for taking, renewing or freeing a lock. It spares a lock of the receiver.
+    /// An `Invalidate` for taking, renewing or freeing a lock. It spares a key that `NX` has created in the receiver's site.
     LockChanged {
         key: KeyName<'a>,
         slot: u16,
         stamp: Stamp,
-    },
-    /// Takes members or time from a replicated value that the sender lacks, unless it was written after `stamp`.
-    Shrink {
-        key: KeyName<'a>,
-        slot: u16,
-        stamp: Stamp,
-        members: Vec<&'a [u8]>,
-        expiry_ms: u64,
     },
 }
 wire_enum!(Change<'a> {
@@ -172,7 +164,6 @@ wire_enum!(Change<'a> {
     12 => Progress { progress, epoch, request },
     13 => OptionalOffer { key, state, digest },
     14 => LockChanged { key, slot, stamp },
-    15 => Shrink { key, slot, stamp, members, expiry_ms },
 });
 
 impl Change<'_> {

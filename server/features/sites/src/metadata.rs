@@ -4,6 +4,7 @@ use crate::codec::{Malformed, Wire, wire_enum, wire_struct};
 use crate::horizons::Horizon;
 use crate::keyspace::Keyspace;
 use crate::messages::{Group, KeyName};
+use crate::shrinks::Shrink;
 use crate::site::Site;
 use crate::tombstones::by_stripe;
 use larder_base::stamp::{Stamp, Version};
@@ -85,6 +86,9 @@ pub enum Metadata<'a> {
     DiscardAhead {
         now_ms: u64,
     },
+    Shrink {
+        shrink: Shrink<'a>,
+    },
 }
 wire_enum!(Metadata<'a> {
     0 => Tombstone { tombstone },
@@ -104,12 +108,17 @@ wire_enum!(Metadata<'a> {
     14 => Readiness { is_catching_up },
     15 => LingeringGroup { tombstone },
     16 => DiscardAhead { now_ms },
+    17 => Shrink { shrink },
 });
 
 impl Metadata<'_> {
-    /// Whether earlier versions can read it.
-    pub fn is_in_first_format(&self) -> bool {
-        matches!(self, Metadata::Tombstone { .. } | Metadata::Watermark { .. })
+    /// The first of the stored formats that has it, counted from 0.
+    pub fn format(&self) -> usize {
+        match self {
+            Metadata::Tombstone { .. } | Metadata::Watermark { .. } => 0,
+            Metadata::Shrink { .. } => 2,
+            _ => 1,
+        }
     }
 }
 
@@ -134,6 +143,12 @@ pub struct TombstoneKind {
     pub is_of_write: bool,
     /// The length of the prefix of the key's rule, or 0.
     pub prefix_len: u16,
+}
+
+impl TombstoneKind {
+    pub fn binding(prefix_len: u16) -> TombstoneKind {
+        TombstoneKind { is_binding: true, prefix_len, ..TombstoneKind::default() }
+    }
 }
 
 /// The flags take the highest bits of the length.
@@ -197,6 +212,7 @@ impl Site {
                 return tombstone.slot < self.slots && self.bury(tombstone, 0).is_some();
             }
             Metadata::Group { ref tombstone } => return self.bury_group(tombstone, 0),
+            Metadata::Shrink { ref shrink } => self.keep_shrink(shrink),
             Metadata::LingeringGroup { ref tombstone } => {
                 clock.observe(tombstone.stamp);
                 self.groups.lock().add_released(tombstone, self.budget() / 8);
@@ -239,6 +255,7 @@ impl Site {
             Metadata::Release { release } => {
                 horizons.mark.raise(release.before);
                 self.tombstones.release(release);
+                self.shrinks.lock().release(release.before);
                 let mut groups = self.groups.lock();
                 groups.release(release);
                 if groups.is_empty() {
@@ -290,6 +307,11 @@ impl Site {
             visit(None);
         }
         self.groups.lock().each_metadata(|metadata| visit(Some(metadata)));
+        self.each_shrink(|shrink| {
+            if slots.binary_search(&shrink.slot).is_ok() {
+                visit(Some(Metadata::Shrink { shrink }));
+            }
+        });
         for horizon in [Horizon::Settled, Horizon::Crashed] {
             horizons.each_metadata(horizon, slots, |metadata| visit(Some(metadata)));
         }

@@ -8,7 +8,7 @@ mod merge;
 
 use crate::codec::{Malformed, Wire};
 use crate::keyspace::{Keyspace, LockedKey, SLOTS_PER_STRIPE};
-use crate::messages::{Answer, BatchHeader, Change, KeyName, KeyState, Progress, ValueContext};
+use crate::messages::{Answer, BatchHeader, Change, KeyName, Progress, ValueContext};
 use crate::metadata::{GroupTombstone, Metadata, Tombstone};
 use crate::site::{OWN, Site, Tenures};
 use larder_base::stamp::Stamp;
@@ -26,9 +26,6 @@ const SENDERS_MAX: usize = 4096;
 
 /// The largest change that arrives in pieces.
 const ASSEMBLED_BYTES_MAX: usize = 16 << 20;
-
-/// Under `sites invalidate`, a key that `NX` has created without a miss is a lock if it expires within this time.
-const LOCK_MS_MAX: u64 = 3_600_000;
 
 /// Why a batch was refused. The sender connects again, and repeats it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -188,9 +185,9 @@ impl<'a, K: Keyspace> Receiver<'a, K> {
             Change::Piece { id, offset, is_last, bytes } => self.add_piece(id, offset as usize, is_last, bytes)?,
             Change::History { metadata: Metadata::Tombstone { tombstone } } => self.delete(tombstone),
             Change::History { metadata: era @ Metadata::Era { .. } } => self.site.publish(self.keys, &era),
+            Change::History { metadata: Metadata::Shrink { shrink } } => self.shrink(&shrink),
             Change::History { .. } => return Err(Malformed),
             Change::Group { tombstone, is_relayed } => self.delete_group(&tombstone, is_relayed),
-            Change::Shrink { key, stamp, members, expiry_ms, .. } => self.shrink(key, stamp, &members, expiry_ms),
             Change::Invalidate { key, slot, stamp } | Change::LockChanged { key, slot, stamp } => {
                 self.invalidate(key, matches!(change, Change::LockChanged { .. }));
                 self.raise_watermarks(slot..slot.saturating_add(1), stamp);
@@ -234,10 +231,9 @@ impl<'a, K: Keyspace> Receiver<'a, K> {
     fn invalidate(&self, key: KeyName<'_>, spares_lock: bool) {
         let Some(rule) = self.keys.rule(key) else { return };
         let Some(mut locked) = self.keys.lock(key, |slot| self.serves(slot)) else { return };
-        let is_lock = |it: KeyState| it.version.is_fragment() && it.expiry_ms <= self.keys.now_ms() + LOCK_MS_MAX;
         if rule.mode == SiteMode::Replicate {
             locked.outdate_loads();
-        } else if !(spares_lock && locked.state().is_some_and(is_lock)) {
+        } else if !(spares_lock && locked.state().is_some_and(|state| state.version.is_fragment())) {
             locked.remove();
         }
     }

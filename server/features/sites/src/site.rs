@@ -10,6 +10,7 @@ use crate::keyspace::Keyspace;
 use crate::messages::{CHANGES_KNOWN, Change, Greeting, GroupTarget, KeyName, SiteHistory, ranges, runs};
 use crate::metadata::{GroupTombstone, Metadata, Tombstone};
 use crate::receive::SenderState;
+use crate::shrinks::Shrinks;
 use crate::sweep::Sweep;
 use crate::tombstones::Tombstones;
 use crate::watermarks::Watermarks;
@@ -103,15 +104,16 @@ pub struct Site {
     pub(crate) horizons: Horizons,
     /// Values with a higher stamp need no look at the groups.
     pub(crate) highest_group: SharedStamp,
-    /// The Unix time of the last [`Change::Shrink`]. Revisions are later, so that a repeated one spares their members.
+    /// The Unix time of the last [`Metadata::Shrink`]. Revisions are later, so that a repeated one spares their members.
     pub(crate) shrunk_ms: AtomicU64,
+    pub(crate) shrinks: Mutex<Shrinks>,
     pub(crate) sweep: Mutex<Sweep>,
     pub(crate) tombstones: Tombstones,
     pub(crate) groups: Mutex<GroupTombstones>,
     pub(crate) watermarks: Mutex<Watermarks>,
     /// Each entry has the receivers, a [`QueueReason`] and the key.
     pub(crate) queue: Mutex<ChangeLog<Vec<u8>>>,
-    /// Each entry has the receivers and a [`Change`] with a tombstone or an era.
+    /// Each entry has the receivers and a [`Change`] with a tombstone, a shrink or an era.
     pub(crate) deletions: Mutex<ChangeLog<Vec<u8>>>,
     tenures: Mutex<Arc<Tenures>>,
     pub(crate) senders: Mutex<HashMap<u64, SenderState>>,
@@ -144,6 +146,7 @@ impl Site {
             horizons: Horizons::new(slots),
             highest_group: SharedStamp::default(),
             shrunk_ms: 0.into(),
+            shrinks: Mutex::default(),
             sweep: Mutex::default(),
             deletions: Mutex::default(),
             tombstones: Tombstones::new(slots),
@@ -163,6 +166,7 @@ impl Site {
     }
 
     /// A quarter of it each is for tombstones and their filters, and an eighth each for groups and the three queues.
+    /// Shrinks may take a sixteenth.
     pub fn budget(&self) -> usize {
         self.budget.load(Relaxed)
     }
@@ -170,10 +174,11 @@ impl Site {
     /// The bytes of tombstones and queues.
     pub fn used_bytes(&self) -> usize {
         let groups = self.groups.lock().bytes();
+        let shrinks = self.shrinks.lock().log.bytes();
         let keys = self.queue.lock().bytes();
         let deletions = self.deletions.lock().bytes();
         let tombstones = self.tombstones.bytes.load(Relaxed) + self.tombstones.filter_bytes.load(Relaxed);
-        tombstones + groups + keys + deletions + self.watermarks.lock().queue.bytes()
+        tombstones + groups + shrinks + keys + deletions + self.watermarks.lock().queue.bytes()
     }
 
     /// The ends of the queues of keys and deletions.

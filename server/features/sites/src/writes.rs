@@ -57,7 +57,7 @@ pub fn written_ms(keys: &impl Keyspace, key: KeyName<'_>, version: Version) -> u
 impl Site {
     /// A stamp above all that the node has seen for a key.
     #[inline]
-    fn next_stamp(&self, write: &KeyWrite<'_>) -> Stamp {
+    pub(crate) fn next_stamp(&self, write: &KeyWrite<'_>) -> Stamp {
         let old = write.old.map_or(Stamp::NONE, |old| old.version.stamp);
         let last = self.clock.last(write.now_ms, || {
             old.max(self.tombstones.highest(write.key, write.slot)).max(self.highest_group_of(write))
@@ -86,12 +86,23 @@ impl Site {
     /// A command has changed a key or its TTL. Returns the version to store with it. [`Site::labeled`] may have to follow.
     #[inline]
     pub fn written(&self, write: &KeyWrite<'_>) -> Version {
-        let reason = if write.edit == Edit::LongerTtl { QueueReason::Changed } else { QueueReason::Written };
-        self.enqueue(ALL_SITES, if write.edit == Edit::Label { QueueReason::Changed } else { reason }, write.key);
+        let keeps_value = matches!(write.edit, Edit::LongerTtl | Edit::Label);
+        self.enqueue(ALL_SITES, if keeps_value { QueueReason::Changed } else { QueueReason::Written }, write.key);
         match write.old.map(|old| old.version) {
             Some(old) if write.edit == Edit::LongerTtl => return old,
             Some(old) if write.edit == Edit::Label || write.rule.deletion_wins || self.may_lack_parts(write, old) => {
                 if let Some(version) = self.revision(write, old) {
+                    return version;
+                }
+            }
+            // A collection that was only emptied goes on, so that a concurrent deletion ends it.
+            None if write.rule.deletion_wins => {
+                if let Some(emptied) = self.tombstones.get(write.key, write.slot)
+                    && emptied.kind.is_deletion
+                    && emptied.kind.is_of_write
+                    && self.deleted_prefix(write.key, write.slot) <= emptied.bound.stamp
+                    && let Some(version) = self.revision(&KeyWrite { edit: Edit::Whole, ..*write }, emptied.bound)
+                {
                     return version;
                 }
             }
@@ -152,13 +163,16 @@ impl Site {
         if !lacks_time || version.is_fragment() {
             return None;
         }
-        let kind = TombstoneKind { is_binding: true, prefix_len: write.rule.prefix_len, ..TombstoneKind::default() };
+        let kind = TombstoneKind::binding(write.rule.prefix_len);
         self.bury_write(Tombstone { key: write.key, slot: write.slot, kind, bound: version }, 0)
     }
 
-    /// Adds the tombstone of a write. After a group of the key was deleted, it stands for that too, since it may arrive first.
+    /// Adds the tombstone of a write. It also stands for a deleted group or a forgotten tombstone, which it may overtake.
     pub(crate) fn bury_write<'a>(&self, mut tombstone: Tombstone<'a>, receivers: u8) -> Option<Metadata<'a>> {
-        tombstone.kind.is_of_write = self.deleted_prefix(tombstone.key, tombstone.slot) == Stamp::NONE;
+        let Tombstone { key, slot, .. } = tombstone;
+        let is_forgotten =
+            matches!(self.tombstones.verdict(key, slot, Version::default()), Some(Verdict::Doubtful { .. }));
+        tombstone.kind.is_of_write = !is_forgotten && self.deleted_prefix(key, slot) == Stamp::NONE;
         self.bury(tombstone, receivers)
     }
 
@@ -194,7 +208,7 @@ impl Site {
     /// A command has deleted a key, or would have if it had existed. A partial one has removed the last member.
     pub fn deleted<'a>(&self, write: &KeyWrite<'a>) -> Option<Metadata<'a>> {
         let KeyWrite { key, slot, edit, rule, .. } = *write;
-        let kind = TombstoneKind { is_binding: true, prefix_len: rule.prefix_len, ..TombstoneKind::default() };
+        let kind = TombstoneKind::binding(rule.prefix_len);
         let old = write.old.map(|old| old.version);
         if let Some(old) = old
             && (edit == Edit::Discarded
@@ -214,16 +228,6 @@ impl Site {
             return self.bury_write(Tombstone { key, slot, kind, bound }, ALL_SITES);
         }
         self.bury(Tombstone { key, slot, kind, bound: Version::of(self.next_stamp(write)) }, ALL_SITES)
-    }
-
-    /// A command has removed members of a key, or set its expiry. If the node lacks the value, the other sites have to do that.
-    pub fn shrunk(&self, write: &KeyWrite<'_>, members: Vec<&[u8]>, expiry_ms: u64) {
-        if write.old.is_none_or(|old| old.version.is_fragment() && !self.is_settled(old.version.stamp)) {
-            let KeyWrite { key, slot, .. } = *write;
-            let stamp = self.next_stamp(write);
-            self.shrunk_ms.store(write.now_ms, Relaxed);
-            self.watermarks.lock().push(&Change::Shrink { key, slot, stamp, members, expiry_ms }, self.budget() / 8);
-        }
     }
 
     /// A value has expired, was evicted, or was removed with a group. Other sites keep it, and it may return. Until it is
@@ -254,9 +258,7 @@ impl Site {
     pub(crate) fn discard(&self, key: KeyName<'_>, locked: &mut impl LockedKey) {
         let lost = locked.state().and_then(|state| self.lost(key, locked.slot(), 0, state.version));
         locked.remove();
-        if let Some(metadata) = lost {
-            locked.record(&metadata);
-        }
+        locked.record(lost);
     }
 
     /// A client has written a key, whose state is now `write.old`, and says that it had `version` in a backup. Returns the
@@ -342,7 +344,7 @@ impl Site {
                     Some(_) if is_tag && keys.rule(key).is_some_and(|rule| rule.deletion_wins) => Version::of(stamp),
                     _ => continue,
                 };
-                let kind = TombstoneKind { is_deletion: true, is_binding: true, ..TombstoneKind::default() };
+                let kind = TombstoneKind { is_deletion: true, ..TombstoneKind::binding(0) };
                 if let Some(metadata) = self.bury(Tombstone { key, slot: locked.slot(), kind, bound }, ALL_SITES) {
                     record(&metadata);
                 }

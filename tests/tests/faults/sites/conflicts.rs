@@ -81,6 +81,8 @@ const WRITES_AND_TTLS: &[(&str, &str, &str)] = &[
     ("SET # old, SET # first, W SET # second, SET # latest", "GET #", "latest"),
     ("SET # old EXAT 4000000000, W EXPIREAT # 3000000000, EXPIREAT # 5000000000", "EXPIRETIME #", "3000000000"),
     ("SET # old EX 900, W PEXPIRE # 1, W GET #, EXPIRE # 5000", "GET #", "nil"),
+    ("PING, HSET # f first, W HSET # f second, HSET # f latest", "HGET # f", "latest"),
+    ("PING, HSET # f first, W HSET # f latest", "HGET # f", "latest"),
     ("SADD # a, W SREM # a, SADD # b", "SISMEMBER # b", "1"),
     ("SET # old, W SET # new, DEL #, SET # again", "GET #", "again"),
 ];
@@ -103,6 +105,7 @@ fn a_logout_holds_however_the_other_site_saves_the_session() {
         ("SET # old, DEL #, W MULTI, W DEL #, W SET # new, W EXEC", "EXISTS #", "0"),
         (script, "EXISTS #", "0"),
         ("CACHE.SET # old TAGS 1 tag, CACHE.INVALIDATE tag, W SET # new", "EXISTS #", "0"),
+        ("SET # old, DEL #, W MULTI, W DEL #, W SADD # a, W EXEC, W SREM # a, W SADD # b", "EXISTS #", "0"),
         ("SET # old, DELEX # IFEQ old, W SET # new", "EXISTS #", "0"),
         ("SET # old, MULTI, DEL #, EXEC, W SET # new", "EXISTS #", "0"),
         ("SET # old, DEL #, SET # again, W SET # new", "GET #", "again"),

@@ -121,20 +121,26 @@ fn a_lock_has_one_holder_in_each_site() {
     let mut sites = TwoSites::start(&[]);
     let mut replica = sites.run_replica(EAST);
     let [mut east, mut west] = sites.clients();
+    for client in [&mut east, &mut west, &mut replica] {
+        client.check("CACHE.RULE SET product:job: sites invalidate site-locks local", "OK");
+    }
     east.check("SET product:lock east NX EX 600", "OK");
-    east.check("SETNX product:older east", "1");
-    east.check("EXPIRE product:older 600", "1");
+    east.check("GET product:endless", "nil");
+    east.check_all(&["SETNX product:endless east", "SETNX product:job:1 east", "EXPIRE product:job:1 600"], "1");
     let use_locks = |west: &mut TestClient| {
         west.check_all(&["SET product:lock west NX EX 600", "SET product:lock west XX EX 900"], "OK");
         west.check(
             r#"EVAL "if redis.call('GET',KEYS[1])=='west' then return redis.call('DEL',KEYS[1]) end" 1 product:lock"#,
             "1",
         );
-        west.check_all(&["SETNX product:older west", "EXPIRE product:older 600", "DEL product:older"], "1");
+        west.check_all(&["SETNX product:endless west", "DELEX product:endless IFEQ west"], "1");
+        west.check_all(&["SETNX product:endless west", "DELIFEQ product:endless west"], "1");
+        west.check_all(&["SETNX product:job:1 west", "EXPIRE product:job:1 600", "DEL product:job:1"], "1");
+        west.check("DEL product:job:1", "0");
     };
     use_locks(&mut west);
     sites.settle();
-    east.check("MGET product:lock product:older", r#"["east", "east"]"#);
+    east.check("MGET product:lock product:endless product:job:1", r#"["east", "east", "east"]"#);
 
     east.check("WAIT 1 0", "1");
     sites.nodes.kill(EAST);
@@ -142,7 +148,7 @@ fn a_lock_has_one_holder_in_each_site() {
     sites.proxies[EAST].set_target(sites.nodes.address(EAST + 2));
     use_locks(&mut west);
     settle([sites.nodes.client(EAST + 2), sites.nodes.client(WEST)]);
-    replica.check("MGET product:lock product:older", r#"["east", "east"]"#);
+    replica.check("MGET product:lock product:endless product:job:1", r#"["east", "east", "east"]"#);
 }
 
 #[test]
@@ -150,15 +156,21 @@ fn values_that_nx_has_added_are_invalidated_like_others() {
     let sites = TwoSites::start(&[]);
     let [mut east, mut west] = sites.clients();
     for client in [&mut east, &mut west] {
-        client.check("GET product:0", "nil");
-        client.check_all(&["SET product:0 v NX EX 300", "SET product:1 v NX", "SET product:2 v NX EX 86400"], "OK");
-        client.check("SET product:3 v NX EX 300", "OK");
+        client.check("CACHE.RULE SET product:5 sites invalidate site-locks local", "OK");
+    }
+    sites.settle();
+    for client in [&mut east, &mut west] {
+        client.check("MGET product:0 product:5", "[nil, nil]");
+        check_each(client, 6, "SET product:# v NX EX 300", "OK");
         sites.settle();
     }
-    east.check("SET product:4 v NX EX 300", "OK");
-    for_each(&mut west, 0..3, "DEL product:#");
+    east.check("EXISTS product:0 product:1 product:2 product:3 product:4 product:5", "6");
+    east.check("SET product:6 v NX EX 300", "OK");
+    west.check("DEL product:0 product:1 product:5 product:6", "3");
+    west.check(r#"EVAL "return redis.call('GET',KEYS[1])" 1 product:2"#, "v");
+    west.check(r#"EVAL "return redis.call('DEL',KEYS[1])" 1 product:2"#, "1");
     west.check("SET product:3 changed", "OK");
-    west.check("DEL product:4", "0");
+    west.check("GETDEL product:4", "v");
     wait_for(&mut east, "KEYS product:*", "[]");
 }
 

@@ -149,6 +149,36 @@ fn an_emptied_site_rotates_tokens_and_a_later_write_wins() {
     }
 }
 
+#[test]
+fn a_removal_from_a_missing_value_outlasts_a_restart_or_failover() {
+    for event in ["stop", "crash", "failover"] {
+        let mut sites =
+            TwoSites::start(&[("--appendonly", if event == "crash" { "yes" } else { "no" }), ("--save", "3600 1")]);
+        sites.nodes.set(WEST + 2, "--user", "default on nopass ~* &* +@all -cache.site");
+        let mut replica = sites.run_replica(WEST);
+        sites.partition();
+        let [mut east, mut west] = sites.clients();
+        east.check("SADD session:tokens kept revoked", "2");
+        east.check("DEBUG SLEEP 0.01", "OK");
+        west.check("SREM session:tokens revoked", "0");
+        west.check("SET session:last v", "OK");
+        wait_for(&mut replica, "GET session:last", "v");
+        if event == "stop" {
+            sites.nodes.stop(WEST);
+        } else {
+            sites.nodes.kill(WEST);
+        }
+        if event == "failover" {
+            replica.check_all(&["REPLICAOF NO ONE", "ACL SETUSER default +@all"], "OK");
+            sites.proxies[WEST].set_target(sites.nodes.address(WEST + 2));
+        } else {
+            sites.run(WEST);
+        }
+        sites.proxies.iter().for_each(FaultProxy::heal);
+        wait_for(&mut east, "SMEMBERS session:tokens", r#"["kept"]"#);
+    }
+}
+
 /// Each case has a write in east, a command in west before that arrives, and a read with its reply in both sites.
 #[track_caller]
 fn check_unseen_values(cases: &[(&str, &str, &str, &str)]) {

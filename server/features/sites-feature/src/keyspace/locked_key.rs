@@ -405,9 +405,11 @@ impl LockedKey for SiteKey<'_> {
         }
     }
 
-    fn record(&mut self, metadata: &Metadata<'_>) {
-        self.begin_change();
-        records::with_command(self.all.engine, metadata, record_also);
+    fn record(&mut self, metadata: Option<Metadata<'_>>) {
+        if let Some(metadata) = metadata {
+            self.begin_change();
+            records::with_command(self.all.engine, &metadata, record_also);
+        }
     }
 }
 

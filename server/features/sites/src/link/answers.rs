@@ -84,7 +84,9 @@ impl Link {
             locked.remove();
             site.dropped.fetch_add(1, Relaxed);
             // A later revision may have come from the receiver meanwhile.
-            self.to_request.extend(Some(locked.slot()).filter(|_| state.version != version));
+            if state.version != version {
+                self.to_request.insert(locked.slot());
+            }
         }
         true
     }

@@ -160,7 +160,9 @@ impl Link {
             Metadata::Group { tombstone } => {
                 bulk.tombstones.push(Change::Group { tombstone, is_relayed: false }.to_bytes())
             }
-            Metadata::Tombstone { .. } => bulk.tombstones.push(Change::History { metadata }.to_bytes()),
+            Metadata::Tombstone { .. } | Metadata::Shrink { .. } => {
+                bulk.tombstones.push(Change::History { metadata }.to_bytes())
+            }
             _ => {}
         };
         let Some(first) = bulk.to_repeat.first() else {
@@ -176,6 +178,7 @@ impl Link {
         let slots = Vec::from_iter(std::mem::replace(&mut bulk.to_repeat, later));
         site.tombstones.each_metadata(&slots, &mut collect);
         if bulk.to_repeat.is_empty() {
+            site.each_shrink(|shrink| collect(Metadata::Shrink { shrink }));
             site.groups.lock().each_metadata(collect);
         }
         // The order of a hash table differs between runs, which would keep a simulation from repeating.

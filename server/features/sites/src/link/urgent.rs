@@ -20,6 +20,11 @@ impl Link {
         has_more
     }
 
+    /// Whether the receiver knows all kinds of changes.
+    fn is_current(&self) -> bool {
+        self.greeting.changes_known.0 >= Some(CHANGES_KNOWN)
+    }
+
     /// Whether the receiver takes a change of this size.
     pub(super) fn fits(&self, site: &Site, bytes: usize) -> bool {
         let fits = bytes as u64 <= self.greeting.value_bytes_max;
@@ -49,7 +54,7 @@ impl Link {
         self.deletion_offset < end
     }
 
-    /// Adds the tombstone of a key or a group, or an era.
+    /// Adds the tombstone of a key or a group, a shrink, or an era.
     pub(super) fn add_deletion(&self, site: &Site, keys: &impl Keyspace, change: &Change<'_>, batch: &mut Batch) {
         match change {
             Change::History { metadata: Metadata::Tombstone { tombstone } } => {
@@ -65,6 +70,11 @@ impl Link {
                 } else if kind.is_deletion && bound.site() == site.number && self.fits(site, key.name.len()) {
                     // A later value takes its place, so that readers find no gap between the two. Loads are still outdated.
                     batch.add(&Change::Invalidate { key, slot, stamp: Stamp::NONE });
+                }
+            }
+            Change::History { metadata: Metadata::Shrink { shrink } } => {
+                if self.is_current() && self.shares(shrink.slot) && self.fits(site, shrink.to_bytes().len()) {
+                    batch.add(change);
                 }
             }
             Change::History { .. } => batch.add(change),
@@ -118,7 +128,6 @@ impl Link {
         drop(watermarks);
         let mut rest = &block[..];
         let start = self.invalidation_offset;
-        let is_current = self.greeting.changes_known.0.is_some_and(|known| known >= CHANGES_KNOWN);
         while batch.has_room()
             && let Ok(change) = Change::take(&mut rest)
         {
@@ -128,17 +137,10 @@ impl Link {
             let (slots, base) = match change {
                 Change::Invalidate { key, slot, stamp } | Change::LockChanged { key, slot, stamp } if is_due(&slot) => {
                     if self.fits(site, key.name.len()) {
-                        batch.add(&if is_current { change } else { Change::Invalidate { key, slot, stamp } });
+                        batch.add(&if self.is_current() { change } else { Change::Invalidate { key, slot, stamp } });
                         continue;
                     }
                     (ranges([slot]), stamp)
-                }
-                Change::Shrink { slot, stamp, .. } if is_current && is_due(&slot) => {
-                    let is_delivered = stamp.unix_ms() < site.horizons.delivered_ms.load(Relaxed);
-                    if !is_delivered && self.fits(site, (self.invalidation_offset - offset) as usize) {
-                        batch.add(&change);
-                    }
-                    continue;
                 }
                 Change::Resume { slots, base, .. } => (ranges(slots.filter(is_due)), base),
                 Change::InvalidateGroup { group, stale_ms, slots, stamp } => {

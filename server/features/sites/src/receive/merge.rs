@@ -9,6 +9,7 @@ use crate::keyspace::{Keyspace, LockedKey};
 use crate::loads::Purge;
 use crate::messages::{Answer, KeyName, KeyState, Value, ValueContext};
 use crate::metadata::{Tombstone, TombstoneKind};
+use crate::shrinks::Shrink;
 use crate::site::{ALL_SITES, QueueReason, Site};
 use crate::sync::{digest_of, work_of};
 use crate::tombstones::Verdict;
@@ -69,9 +70,7 @@ impl Site {
             self.take_back_load(keys, theirs.key, locked, purge);
         }
         self.dropped.fetch_add(u64::from(removes && is_of_filter), Relaxed);
-        if let Some(metadata) = metadata {
-            locked.record(&metadata);
-        }
+        locked.record(metadata);
     }
 
     /// Under `site-winner deletion`, a write with a lower stamp may be the later one. It then becomes a revision of the other,
@@ -90,9 +89,8 @@ impl Site {
         let slot = locked.slot();
         let latest_ms = keys.now_ms() + self.clock.difference_max_ms.load(Relaxed);
         let lifted = |ours: Version| {
-            let may_be_deleted = self.may_be_outdated(slot, ours, settled)
-                || settled == Stamp::NONE && self.precedes_crash(slot, ours)
-                || self.deleted_prefix(key, slot) > ours.stamp;
+            let may_be_deleted =
+                self.may_be_outdated(slot, ours, settled) || self.deleted_prefix(key, slot) > ours.stamp;
             if ours.stamp >= theirs.stamp || ours.is_fragment() || ours.unix_ms() > latest_ms || may_be_deleted {
                 return None;
             }
@@ -110,9 +108,8 @@ impl Site {
             }
         } else if let Some(lost) = self.tombstones.get(key, slot)
             && let Some(bound) = lifted(lost.bound)
-            && let Some(metadata) = self.bury(Tombstone { bound, ..lost }, ALL_SITES)
         {
-            locked.record(&metadata);
+            locked.record(self.bury(Tombstone { bound, ..lost }, ALL_SITES));
         }
     }
 
@@ -123,7 +120,8 @@ impl Site {
         let ahead_ms = now_ms + self.clock.difference_max_ms.load(Relaxed);
         // A base from before a crash may lack members, so the merges of other sites win.
         let ahead_ms = if self.precedes_crash(slot, base) { 0 } else { ahead_ms };
-        fragment.revised(ahead_ms, self.number).filter(|_| stays_fragment).unwrap_or(fragment.completed(self.number))
+        let completed = fragment.completed(self.number);
+        if stays_fragment { fragment.revised(ahead_ms, self.number).unwrap_or(completed) } else { completed }
     }
 
     /// What the groups say against a value.
@@ -174,12 +172,19 @@ impl<K: Keyspace> Receiver<'_, K> {
         self.site.apply_tombstone(self.keys, locked, Tombstone { key, slot: 0, kind, bound: version }, self.from);
     }
 
-    /// Applies [`Change::Shrink`](crate::messages::Change::Shrink). The result loses against any concurrent write.
-    pub(super) fn shrink(&mut self, key: KeyName<'_>, stamp: Stamp, members: &[&[u8]], expiry_ms: u64) {
+    /// The result loses against any concurrent write.
+    pub(super) fn shrink(&mut self, shrink: &Shrink<'_>) {
+        let Shrink { key, stamp, added, ref members, expiry_ms, .. } = *shrink;
         let Some(mut locked) = self.lock(key, SiteMode::Replicate) else { return };
+        if added < self.site.horizons.get(Horizon::Settled, locked.slot()) {
+            return;
+        }
         let Some(old) = self.site.examine(key, &mut locked) else { return };
         let is_later = old.version.stamp > stamp || written_ms(self.keys, key, old.version) > stamp.unix_ms();
-        let Some(version) = old.version.revised(0, self.site.number).filter(|_| !is_later) else { return };
+        if is_later || old.version.is_fragment() && old.version.stamp == shrink.fragment {
+            return;
+        }
+        let Some(version) = old.version.revised(0, self.site.number) else { return };
         let state = KeyState { version, expiry_ms: expiry_ms.min(old.expiry_ms) };
         self.work += work_of(&locked);
         if state.expiry_ms < old.expiry_ms {
@@ -188,13 +193,11 @@ impl<K: Keyspace> Receiver<'_, K> {
             return;
         }
         // The revision has no time, so its loss would leave no tombstone.
-        let kind = TombstoneKind { is_binding: true, ..TombstoneKind::default() };
-        let tombstone = Tombstone { key, slot: locked.slot(), kind, bound: version };
-        let is_gone = locked.state().is_none();
-        if (is_gone || !version.is_fragment())
-            && let Some(metadata) = self.site.bury_write(tombstone, if is_gone { ALL_SITES } else { 0 })
-        {
-            locked.record(&metadata);
+        let tombstone = Tombstone { key, slot: locked.slot(), kind: TombstoneKind::binding(0), bound: version };
+        if locked.state().is_none() {
+            locked.record(self.site.bury_write(tombstone, ALL_SITES));
+        } else if !version.is_fragment() {
+            locked.record(self.site.bury_write(tombstone, 0));
         }
         self.site.enqueue(ALL_SITES, QueueReason::Written, key);
     }
@@ -237,7 +240,9 @@ impl<K: Keyspace> Receiver<'_, K> {
                 ..base
             };
             let expiry_ms = if theirs.expiry_ms == u64::MAX { base.expiry_ms } else { theirs.expiry_ms };
-            if !(is_live && locked.extend(KeyState { expiry_ms, ..completed }, &value, false)) {
+            let later_ms = version.unix_ms().saturating_add(1)..=self.keys.now_ms() + 1;
+            let is_earlier = later_ms.contains(&written_ms(self.keys, key, base.version));
+            if !(is_live && locked.extend(KeyState { expiry_ms, ..completed }, &value, is_earlier)) {
                 locked.set_state(completed);
             }
             return site.enqueue(ALL_SITES, QueueReason::Written, key);

@@ -219,7 +219,11 @@ impl Node {
 
     /// Removes the members that a mask has.
     pub fn remove_members(&self, name: &[u8], mask: u64) {
-        self.site.shrunk(&self.write(name, Edit::Partial, false), vec![&mask.to_bytes()], u64::MAX);
+        if let Some(metadata) =
+            self.site.shrunk(&self.write(name, Edit::Partial, false), vec![&mask.to_bytes()], u64::MAX)
+        {
+            self.record(&metadata);
+        }
         let Some(old) = self.get(name).filter(|old| old.members & mask != 0) else { return };
         if old.members & !mask == 0 {
             return self.delete_by(name, Edit::Partial);
@@ -460,7 +464,9 @@ impl LockedKey for NodeKey<'_> {
         self.remove();
     }
 
-    fn record(&mut self, metadata: &Metadata<'_>) {
-        self.node.record(metadata);
+    fn record(&mut self, metadata: Option<Metadata<'_>>) {
+        if let Some(metadata) = metadata {
+            self.node.record(&metadata);
+        }
     }
 }

@@ -17,6 +17,7 @@ pub enum Exception {
     CloseChanges,
     CreatedAgain,
     TaggedAgain,
+    NewCollection,
 }
 use Exception::*;
 
@@ -24,8 +25,10 @@ use Exception::*;
 pub enum Act {
     /// Replaces the value by this one. 0 removes its last member.
     Write(u64),
-    /// Changes a collection that the site has, or makes a fragment that competes with another.
+    /// Changes a collection that the site has.
     Change,
+    /// Adds a member to a collection that the site lacks.
+    Create,
     Shorten,
     Tag,
     Delete,
@@ -75,7 +78,7 @@ pub struct Promise {
     pub round: usize,
     /// Whether the budget is too small for the tombstones and queues of a round.
     pub is_short_of_memory: bool,
-    /// The largest difference that two clocks have had.
+    /// The largest difference that two clocks have had, and what their stamps may add to that.
     pub skew_ms: u64,
     /// The sites that have lost data in this round, with the time of an empty start if that was all.
     failed: BTreeMap<usize, Option<u64>>,
@@ -92,6 +95,14 @@ pub struct Promise {
     pub tagged: BTreeSet<Vec<u8>>,
     /// The sites in which a replica has taken over in this round, with all data. They cannot know that.
     pub failed_over: BTreeSet<usize>,
+    /// The sites that have ever had a crash or a failover.
+    crashed: BTreeSet<usize>,
+    /// How often a site has made each collection from nothing in this round, or changed it while it was that new.
+    pub new_collections: BTreeMap<Vec<u8>, usize>,
+    /// The collections whose last command has added a member: its site, its time and the member.
+    pub last_added: BTreeMap<Vec<u8>, (usize, u64, u64)>,
+    /// The members that a client has removed from each collection, and none has added since.
+    pub removed: BTreeMap<Vec<u8>, u64>,
     /// The rounds after which all tombstones have gone.
     pub rested: BTreeSet<usize>,
     pub counts: BTreeMap<Exception, u64>,
@@ -109,6 +120,7 @@ impl Promise {
         let node = world.owner(site, name);
         let seen = node.get(name);
         let at_ms = world.now_ms;
+        self.last_added.remove(name);
         if let Act::Write(value @ 1..) = act {
             let created = Origin { at_ms, first: value, created_ms: at_ms };
             let origin = seen.map_or(created, |seen| self.origins[&seen.value]);
@@ -165,7 +177,7 @@ impl Promise {
                 let came_with_tag = entry.has_tag && self.commands_of(name).iter().all(|it| it.act != Act::Tag);
                 was_tagged && (has_seen_it || is_logout && has_seen_key) || came_with_tag && is_after(origin.at_ms)
             }
-            Act::Change | Act::Shorten | Act::Tag => false,
+            Act::Change | Act::Create | Act::Shorten | Act::Tag => false,
         }
     }
 
@@ -180,7 +192,7 @@ impl Promise {
             Act::Delete => is_purged,
             Act::Write(0) if !is_logout || world.rules.load_ms_max(name) > 0 => is_purged,
             Act::InvalidateTag => is_purged && (entry.has_tag || is_logout && self.tagged.contains(name)),
-            Act::Write(_) | Act::Change => self.ends(world, name, command, entry, shift_ms as i64),
+            Act::Write(_) | Act::Change | Act::Create => self.ends(world, name, command, entry, shift_ms as i64),
         }
     }
 
@@ -207,7 +219,8 @@ impl Promise {
     /// Whether a site has created a key under `site-winner deletion` by a round, while a deletion of it had a tombstone.
     fn is_created_again(&self, world: &World, name: &[u8], round: usize) -> bool {
         let commands = self.commands_of(name);
-        let rested = self.rested.range(..round).last();
+        // A site that has lost data may not know an earlier one.
+        let rested = if self.failed.is_empty() { self.rested.range(..round).last() } else { None };
         let recent = commands.iter().filter(|it| it.round <= round && Some(&it.round) > rested);
         let is_creation = |it: &Command| matches!(it.act, Act::Write(_)) && it.seen.is_none();
         world.rules.deletion_wins(name) && recent.clone().any(Command::is_purge) && recent.clone().any(is_creation)
@@ -222,7 +235,7 @@ impl Promise {
                     _ if self.has_failed(*site) => {}
                     (b's', Some(old), None) => self.check_removed(world, *site, &name, &old),
                     (b's', _, Some(new)) => self.check_arrived(world, *site, &name, &new),
-                    (b'h', Some(old), _) => self.check_members(*site, &name, &old, new),
+                    (b'h', Some(old), _) => self.check_members(world, *site, &name, &old, new),
                     _ => {}
                 }
             }
@@ -235,13 +248,16 @@ impl Promise {
             let mut of_slot = self.invalidations.iter().filter(|it| it.slot == slot_of(name));
             of_slot.any(|it| match self.failed.get(&site) {
                 Some(None) => true,
-                _ if it.site == site => self.failed_over.contains(&site),
+                _ if it.site == site => {
+                    self.failed_over.contains(&site) || it.may_be_lost && self.crashed.contains(&site)
+                }
                 Some(Some(since_ms)) => it.may_be_lost || it.at_ms + world.skew_ms_max + skew_ms >= *since_ms,
                 None => it.may_be_lost,
             })
         };
         if !self.invalidated.contains(name) && !is_lost_within(0) {
-            let exceptions = [(Clocks, is_lost_within(self.skew_ms) || name == b"p:lock" && self.skew_ms > 3_600_000)];
+            let exceptions =
+                [(Clocks, is_lost_within(if self.skew_ms > world.skew_ms_max { world.now_ms } else { self.skew_ms }))];
             self.broken(&exceptions, || format!("site {site} has dropped {}", name.escape_ascii()));
         }
     }
@@ -326,21 +342,26 @@ impl Promise {
         let mut exceptions = self.of_order(world, name, command.round, |shift_ms| ending(shift_ms).is_none()).to_vec();
         let is_write = matches!(command.act, Act::Write(_));
         exceptions.push((SiteMemory, self.is_short_of_memory && is_write));
-        // With two sites, the deletion itself always holds.
-        exceptions
-            .push((CreatedAgain, (is_write || world.sites() > 2) && self.is_created_again(world, name, command.round)));
+        // With two sites that did not fail, the deletion itself always holds.
+        exceptions.push((
+            CreatedAgain,
+            (is_write || world.sites() > 2 || !self.failed.is_empty())
+                && self.is_created_again(world, name, command.round),
+        ));
         let what = || format!("site {site} has {}: {entry:?}, despite {command:?}", name.escape_ascii());
         self.broken(&exceptions, what);
     }
 
-    /// A collection that nobody has changed keeps its members.
-    fn check_members(&mut self, site: usize, name: &[u8], old: &Entry, new: Option<Entry>) {
+    /// A collection that nobody has changed in this round keeps its members.
+    fn check_members(&mut self, world: &World, site: usize, name: &[u8], old: &Entry, new: Option<Entry>) {
         let kept = self.members.get(name).map_or(0, |members| members & old.members);
-        let commands = self.commands_of(name);
-        if new.is_none_or(|new| new.members & kept != kept) && commands.iter().all(|it| it.round != self.round) {
+        let commands = Vec::from_iter(self.commands_of(name).iter().filter(|it| it.act != Act::Create).copied());
+        if new.map_or(0, |new| new.members) & kept != kept && commands.iter().all(|it| it.round != self.round) {
             let is_in_file = !self.failed.is_empty() && !commands.is_empty();
             let is_within_skew = |it: &Command| it.at_ms.abs_diff(old.state.version.stamp.unix_ms()) < self.skew_ms;
             let exceptions = [
+                (NewCollection, old.members & self.removed.get(name).unwrap_or(&0) != 0),
+                (NewCollection, world.sites() > 2 && self.new_collections.get(name) > Some(&1)),
                 (DelayedByACrash, commands.iter().any(|it| !it.is_safe)),
                 (SiteMemory, self.is_short_of_memory && is_in_file),
                 (Clocks, self.skew_ms >= 60_000 || commands.iter().any(is_within_skew)),
@@ -356,6 +377,9 @@ impl Promise {
             let shared = |site| world.owner(site, name).get(name).filter(|it| !it.state.version.is_local());
             let held = Vec::from_iter((0..world.sites()).filter_map(|site| Some((site, shared(site)?))));
             self.members.remove(name);
+            if !held.is_empty() || !has_losses {
+                self.check_added(world, name, held.first().map_or(0, |(_, entry)| entry.members));
+            }
             let Some(&(site, entry)) = held.first() else { continue };
             let is_everywhere = held.len() == world.sites() || has_losses || name[0] != b's';
             let agree = is_everywhere && held.iter().all(|(_, other)| *other == entry);
@@ -374,9 +398,30 @@ impl Promise {
             invalidation.may_be_lost &= invalidation.round < self.round || self.failed.contains_key(&invalidation.site);
         }
         self.latest.retain(|(site, _), _| !self.failed.contains_key(site));
-        self.failed.clear();
-        self.failed_over.clear();
+        self.crashed.extend(std::mem::take(&mut self.failed).into_keys());
+        self.crashed.append(&mut self.failed_over);
+        self.new_collections.clear();
+        self.last_added.clear();
         self.round += 1;
+    }
+
+    /// The last write of a collection wins, unless a concurrent deletion does.
+    fn check_added(&mut self, world: &World, name: &[u8], members: u64) {
+        let Some(&(site, at_ms, member)) = self.last_added.get(name) else { return };
+        let others =
+            Vec::from_iter(self.commands_of(name).iter().filter(|it| it.round == self.round && it.site != site));
+        let deletion_wins = world.rules.deletion_wins(name) || world.rules.load_ms_max(name) > 0;
+        if members & member != 0 || self.has_failed(site) || deletion_wins && !others.is_empty() {
+            return;
+        }
+        let exceptions = [
+            (NewCollection, self.new_collections.contains_key(name)),
+            (CloseChanges, others.iter().any(|it| it.at_ms + 1 >= at_ms)),
+            (Clocks, self.commands_of(name).iter().any(|it| it.site != site && it.at_ms + self.skew_ms >= at_ms)),
+            (DelayedByACrash, self.commands_of(name).iter().any(|it| !it.is_safe)),
+            (SiteMemory, self.is_short_of_memory),
+        ];
+        self.broken(&exceptions, || format!("{} lacks its last member", name.escape_ascii()));
     }
 
     /// A shortened TTL wins against the one that it has replaced, unless another change of that value came as well.

@@ -14,7 +14,7 @@ use super::world::{Shard, Start, World};
 use crate::{Edit, GroupTarget};
 use larder_base::stamp::Stamp;
 use larder_testing::{Random, seeds_after};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 const KEYS: usize = 14;
 const LARGE_BUDGET: usize = 1 << 20;
@@ -58,8 +58,6 @@ struct Simulation {
     round_start: u64,
     /// A bit for each key that this round may delete or replace.
     changing: u64,
-    /// The collections that a site has made from nothing in this round.
-    fragments: BTreeSet<usize>,
     rows: [Row; KEYS],
     files: BTreeMap<Shard, Vec<Record>>,
 }
@@ -83,7 +81,6 @@ impl Simulation {
             last_value: 0,
             round_start: 0,
             changing: u64::MAX,
-            fragments: BTreeSet::new(),
             rows: [Row::default(); KEYS],
             files: BTreeMap::new(),
             random,
@@ -194,20 +191,30 @@ impl Simulation {
             0..4 if self.has_losses => {
                 node.evict(&key);
                 node.is_full.set(Some(number.is_multiple_of(2)));
+                promise.last_added.remove(&key);
                 // A merge is a write, too.
                 old.is_some_and(|old| old.value > self.round_start && old.state.version.revision > 31)
             }
             4..13 if may_change || old.is_none() => {
+                promise.command(world, site, &key, if old.is_some() { Act::Change } else { Act::Create });
                 node.add(&key, self.last_value);
-                // Two fragments at once are concurrent writes, of which a third site may get the later.
-                old.is_some() || !self.fragments.insert(number) && world.sites() > 2
+                *promise.removed.entry(key.clone()).or_default() &= !(1 << (self.last_value % 64));
+                if node.get(&key).is_some_and(|new| new.state.version.is_fragment()) {
+                    *promise.new_collections.entry(key.clone()).or_default() += 1;
+                }
+                if node.site.has_caught_up() {
+                    promise.last_added.insert(key.clone(), (site, world.now_ms, 1 << (self.last_value % 64)));
+                }
+                false
             }
             13 if may_change => {
                 node.delete(&key);
                 true
             }
             14 | 15 if may_change => {
-                node.remove_members(&key, random.next());
+                let mask = random.next();
+                *promise.removed.entry(key.clone()).or_default() |= mask;
+                node.remove_members(&key, mask);
                 true
             }
             _ => false,
@@ -306,7 +313,10 @@ impl Simulation {
             2 | 3 => self.world.cuts.clear(),
             4 => {
                 self.world.skews_ms[site] = self.skews_ms[self.random.below(self.skews_ms.len())];
-                self.promise.skew_ms = self.promise.skew_ms.max(self.world.skews_ms[site]);
+                let skew_ms = self.world.skews_ms[site];
+                // The successor of a stamp that is far ahead may be further ahead: see `Stamp::paced`.
+                let paced_ms = if skew_ms > self.world.skew_ms_max { 17_000 } else { 0 };
+                self.promise.skew_ms = self.promise.skew_ms.max(skew_ms + paced_ms);
             }
             5 => {
                 // A connection that lasts this long has had a greeting.
@@ -400,7 +410,6 @@ impl Simulation {
             }
             self.check_rows();
             self.promise.check_round(&self.world, &names, self.has_losses);
-            self.fragments.clear();
             self.round_start = self.last_value;
             self.changing = self.random.next();
         }
