@@ -5,7 +5,7 @@
 
 use crate::filler::{Filler, end_fill};
 use crate::held::NO_KEY;
-use crate::keyspace::state_of;
+use crate::keyspace::{SiteKeys, state_of};
 use crate::local_writes::{name_of, string_digest};
 use crate::locks;
 use crate::records;
@@ -15,7 +15,7 @@ use larder_commands::prelude::*;
 use larder_engine::replication::record_also;
 use larder_engine::write::{Commit, KeyBefore, Write};
 use larder_rules::{SiteMode, SiteRule};
-use larder_sites::KeyName;
+use larder_sites::{KeyName, Keyspace};
 use larder_store::{Key, LockedKeys, OpenLoad};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -131,6 +131,17 @@ impl Sites {
             let key = engine.store.key(&name);
             let metadata = self.site.invalidated(name_of(db, key), key.place.slot, false, engine.clock.now_ms());
             self.record_apart(engine, db, key, &metadata);
+        }
+    }
+
+    /// Lets the held deletions cross that no fill has followed. Called several times a second.
+    pub fn send_held_deletions(&self, engine: &Engine, keys: &SiteKeys<'_>) {
+        let now_ms = keys.now_ms();
+        for key in self.held.take_due(now_ms, engine.is_stopping()) {
+            if !engine.store.is_replica() {
+                let slot = engine.store.key(&key.name).place.slot;
+                keys.record(&self.site.invalidated(key.borrowed(), slot, false, now_ms));
+            }
         }
     }
 

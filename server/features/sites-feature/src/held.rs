@@ -7,10 +7,7 @@
 //!
 //! The deletion has its number at once. So if the node stops or gives the slot away first, the other sites see it as lost.
 
-use crate::keyspace::SiteKeys;
-use crate::state::Sites;
-use larder_engine::Engine;
-use larder_sites::{KeyName, Keyspace, OwnedKey};
+use larder_sites::{KeyName, OwnedKey};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 
@@ -60,21 +57,12 @@ impl HeldDeletions {
             deletion.due_ms = 0;
         }
     }
-}
 
-impl Sites {
-    /// Lets the deletions cross that have waited in vain. Called several times a second.
-    pub fn send_held_deletions(&self, engine: &Engine, keys: &SiteKeys<'_>) {
-        let now_ms = keys.now_ms();
+    /// Removes the deletions that have waited in vain, or all.
+    pub fn take_due(&self, now_ms: u64, takes_all: bool) -> Vec<OwnedKey> {
         // A clock that was set back would make them wait for long.
-        let is_due =
-            |held: &HeldDeletion| engine.is_stopping() || !(now_ms + 1..now_ms + 2 * WAIT_MS).contains(&held.due_ms);
-        let due = Vec::from_iter(self.held.0.lock().extract_if(.., |_, held| is_due(held)));
-        for (key, _) in due {
-            if !engine.store.is_replica() {
-                let slot = engine.store.key(&key.name).place.slot;
-                keys.record(&self.site.invalidated(key.borrowed(), slot, false, now_ms));
-            }
-        }
+        let waiting = now_ms + 1..now_ms + 2 * WAIT_MS;
+        let mut held = self.0.lock();
+        held.extract_if(.., |_, held| takes_all || !waiting.contains(&held.due_ms)).map(|(key, _)| key).collect()
     }
 }

@@ -326,7 +326,7 @@ impl LockedKey for SiteKey<'_> {
         if rest.len() == len {
             return false;
         }
-        if rest.len() == 0 {
+        if rest.is_empty() {
             self.remove();
             return true;
         }

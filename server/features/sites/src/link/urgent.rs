@@ -73,7 +73,8 @@ impl Link {
                 }
             }
             Change::History { metadata: Metadata::Shrink { shrink } } => {
-                if self.is_current() && self.shares(shrink.slot) && self.fits(site, shrink.to_bytes().len()) {
+                let is_due = self.is_current() && self.shares(shrink.slot);
+                if is_due && self.fits(site, shrink.to_bytes().len()) {
                     batch.add(change);
                 }
             }
