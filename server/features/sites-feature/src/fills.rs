@@ -73,7 +73,9 @@ impl Sites {
         let existed = before.state.is_some();
         let exists = commit.keys.entry(key).is_some();
         let is_change = match operation {
-            KeyOperation::Delete => locks::is_release(write, before) || !self.defer_deletion(commit, write, !existed),
+            KeyOperation::Delete => {
+                locks::is_release(commit, write, before) || !self.defer_deletion(commit, write, !existed)
+            }
             KeyOperation::Expiry | KeyOperation::FieldExpiry if !existed => return self.note_lookup(commit, key.bytes),
             KeyOperation::Expiry | KeyOperation::FieldExpiry => {
                 end_fill(commit.keys.open_miss(key), None);
@@ -114,9 +116,10 @@ impl Sites {
             });
             return true;
         }
-        // A replica does not report which command has missed.
-        let may_be_collection = miss.may_be_collection || miss.has_load_of(0, now_ms);
-        let is_held = may_be_collection && self.held.hold(name_of(db, key), client_of(session), was_missing, now_ms);
+        let Some(client) = client_of(session) else { return false };
+        // A replica reports neither the client nor the command that has missed.
+        let has_missed = miss.has_load_of(if miss.may_be_collection { client } else { 0 }, now_ms);
+        let is_held = has_missed && self.held.hold(name_of(db, key), Some(client), was_missing, now_ms);
         if is_held {
             let metadata = self.site.announce_invalidation(key.place.slot, now_ms);
             records::with_command(commit.engine, &metadata, record_also);

@@ -17,7 +17,7 @@ pub struct Shrink<'a> {
     pub key: KeyName<'a>,
     pub slot: u16,
     pub stamp: Stamp,
-    /// All sites have it once the settled horizon exceeds this mark.
+    /// A slot reflects it once its applied horizon exceeds this mark.
     pub added: Stamp,
     /// The stamp of the fragment that the site has changed itself, if any. Its revisions cross as usual.
     pub fragment: Stamp,
@@ -43,7 +43,9 @@ impl Shrinks {
 impl Site {
     /// A command has removed members of a key, or set its expiry. Returns the metadata for replicas if other sites have to act.
     pub fn shrunk<'a>(&self, write: &KeyWrite<'a>, members: Vec<&'a [u8]>, expiry_ms: u64) -> Option<Metadata<'a>> {
-        if write.old.is_some_and(|old| !old.version.is_fragment() || self.is_settled(old.version.stamp)) {
+        if write.old.is_some_and(|old| {
+            !old.version.is_fragment() || self.is_settled(old.version.stamp, write.slot, write.now_ms)
+        }) {
             return None;
         }
         let stamp = self.next_stamp(write);

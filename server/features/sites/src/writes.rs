@@ -72,15 +72,18 @@ impl Site {
         self.groups.lock().highest(write.key, write.slot, &write.labels())
     }
 
-    pub(crate) fn is_settled(&self, stamp: Stamp) -> bool {
+    /// Whether all sites have had a stamp for a while. After a restart, only the slot's horizon tells.
+    pub(crate) fn is_settled(&self, stamp: Stamp, slot: u16, now_ms: u64) -> bool {
         stamp.unix_ms() < self.horizons.settled_ms.load(Relaxed)
+            || stamp.unix_ms() + self.clock.difference_max_ms.load(Relaxed) < self.everywhere_ms(slot, now_ms)
     }
 
     /// Whether a partial write has changed a value of which another site may have a fuller or later one.
     #[inline]
     fn may_lack_parts(&self, write: &KeyWrite<'_>, old: Version) -> bool {
         write.edit == Edit::Partial
-            && (self.may_have_missed(write.slot, old) || old.is_fragment() && !self.is_settled(old.stamp))
+            && (self.may_have_missed(write.slot, old)
+                || old.is_fragment() && !self.is_settled(old.stamp, write.slot, write.now_ms))
     }
 
     /// A command has changed a key or its TTL. Returns the version to store with it. [`Site::labeled`] may have to follow.
@@ -128,7 +131,11 @@ impl Site {
         let is_whole = matches!(write.edit, Edit::Whole | Edit::Discarded);
         let is_in_doubt = self.may_have_missed(write.slot, old);
         // All sites have added a settled fragment to what they had.
-        let old = if is_whole || self.is_settled(old.stamp) { old.completed(self.number) } else { old };
+        let old = if is_whole || self.is_settled(old.stamp, write.slot, write.now_ms) {
+            old.completed(self.number)
+        } else {
+            old
+        };
         // A revision without a time loses against all that have one.
         let competes_with_writes = write.rule.deletion_wins || old.is_fragment();
         let has_time = is_whole || !(is_in_doubt || write.edit == Edit::Label && competes_with_writes);
@@ -215,7 +222,8 @@ impl Site {
                 || self.may_lack_parts(write, old) && (old.is_fragment() || !rule.deletion_wins))
         {
             // Another site may add to the same fragment later.
-            let is_open = edit == Edit::Partial && old.is_fragment() && !self.is_settled(old.stamp);
+            let is_open =
+                edit == Edit::Partial && old.is_fragment() && !self.is_settled(old.stamp, write.slot, write.now_ms);
             let bound = if is_open { self.revision(write, old) } else { None }.unwrap_or(old.beyond_revisions());
             return self.bury(Tombstone { key, slot, kind, bound }, ALL_SITES);
         }

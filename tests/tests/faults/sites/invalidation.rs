@@ -100,7 +100,11 @@ fn a_collection_may_be_deleted_just_before_its_fill() {
         fill(west, &format!("product:{number}"), "");
         pipeline(east, change, number);
     }
-    wait_for(west, "EXISTS product:2 product:3 product:4", "0");
+    // Another client has missed.
+    fill(west, "product:5", "");
+    sites.nodes.client(EAST).check("LLEN product:5", "0");
+    pipeline(east, &["DEL #", "RPUSH # a"], 5);
+    wait_for(west, "EXISTS product:2 product:3 product:4 product:5", "0");
     sites.settle();
     for client in &mut clients {
         client.check("EXISTS product:0 product:1", "2");
@@ -125,7 +129,6 @@ fn a_lock_has_one_holder_in_each_site() {
         client.check("CACHE.RULE SET product:job: sites invalidate site-locks local", "OK");
     }
     east.check("SET product:lock east NX EX 600", "OK");
-    east.check("GET product:endless", "nil");
     east.check_all(&["SETNX product:endless east", "SETNX product:job:1 east", "EXPIRE product:job:1 600"], "1");
     let use_locks = |west: &mut TestClient| {
         west.check_all(&["SET product:lock west NX EX 600", "SET product:lock west XX EX 900"], "OK");
@@ -136,7 +139,7 @@ fn a_lock_has_one_holder_in_each_site() {
         west.check_all(&["SETNX product:endless west", "DELEX product:endless IFEQ west"], "1");
         west.check_all(&["SETNX product:endless west", "DELIFEQ product:endless west"], "1");
         west.check_all(&["SETNX product:job:1 west", "EXPIRE product:job:1 600", "DEL product:job:1"], "1");
-        west.check("DEL product:job:1", "0");
+        west.check_all(&["DEL product:job:1", "DELEX product:endless IFEQ west"], "0");
     };
     use_locks(&mut west);
     sites.settle();
@@ -166,7 +169,8 @@ fn values_that_nx_has_added_are_invalidated_like_others() {
     }
     east.check("EXISTS product:0 product:1 product:2 product:3 product:4 product:5", "6");
     east.check("SET product:6 v NX EX 300", "OK");
-    west.check("DEL product:0 product:1 product:5 product:6", "3");
+    west.check(r#"EVAL "redis.call('GET',KEYS[1]) return redis.call('DEL',KEYS[1])" 1 product:0"#, "1");
+    west.check("DEL product:1 product:5 product:6", "2");
     west.check(r#"EVAL "return redis.call('GET',KEYS[1])" 1 product:2"#, "v");
     west.check(r#"EVAL "return redis.call('DEL',KEYS[1])" 1 product:2"#, "1");
     west.check("SET product:3 changed", "OK");

@@ -150,6 +150,32 @@ fn an_emptied_site_rotates_tokens_and_a_later_write_wins() {
 }
 
 #[test]
+fn large_collections_gain_and_lose_members() {
+    let sites = TwoSites::start(&[]);
+    sites.partition();
+    let [mut east, mut west] = sites.clients();
+    let types = [("SADD", "", "SREM", "SCARD"), ("ZADD", "1", "ZREM", "ZCARD"), ("HSET", "", "HDEL", "HLEN")];
+    for (add, score, remove, _) in types {
+        let value = if add == "HSET" { "v" } else { "" };
+        for key in ["grown", "shrunk"] {
+            let members = String::from_iter((0..1000).map(|member| format!(" {score} m{member} {value}")));
+            east.check(&format!("{add} session:{add}:{key}{members}"), "1000");
+        }
+        east.check("DEBUG SLEEP 0.01", "OK");
+        check_each(&mut west, 300, &format!("{add} session:{add}:grown {score} m9# {value}"), "1");
+        check_each(&mut west, 200, &format!("{remove} session:{add}:shrunk m#"), "0");
+    }
+    sites.heal();
+    for mut client in [east, west] {
+        for (add, _, _, count) in types {
+            // 100 of the added members were there before.
+            client.check(&format!("{count} session:{add}:grown"), "1200");
+            client.check(&format!("{count} session:{add}:shrunk"), "800");
+        }
+    }
+}
+
+#[test]
 fn a_removal_from_a_missing_value_outlasts_a_restart_or_failover() {
     for event in ["stop", "crash", "failover"] {
         let mut sites =

@@ -219,6 +219,16 @@ fn payload_of(object: &Object) -> Vec<u8> {
     payload
 }
 
+impl SiteKey<'_> {
+    /// A copy that can be changed, unless the key has no collection or too large a one.
+    fn copy_of_collection(&self) -> Option<Object> {
+        if self.size > EXTENDED_BYTES_MAX {
+            return None;
+        }
+        self.keys.entry(self.key)?.object().cloned()
+    }
+}
+
 impl LockedKey for SiteKey<'_> {
     fn slot(&self) -> u16 {
         self.key.place.slot
@@ -298,9 +308,9 @@ impl LockedKey for SiteKey<'_> {
 
     fn extend(&mut self, state: KeyState, value: &Value<'_>, is_earlier: bool) -> bool {
         let limits = self.all.engine.limits.of_loaded();
-        let more = (!value.is_string && self.size <= EXTENDED_BYTES_MAX).then(|| rdb::restore(value.bytes, &limits));
+        let more = (!value.is_string).then(|| rdb::restore(value.bytes, &limits));
         let Some(Ok(RdbValue::Object(mut more))) = more else { return false };
-        let Some(mut united) = self.keys.share_object(self.key) else { return false };
+        let Some(mut united) = self.copy_of_collection() else { return false };
         if is_earlier {
             std::mem::swap(&mut united, &mut more);
         }
@@ -311,9 +321,7 @@ impl LockedKey for SiteKey<'_> {
     }
 
     fn remove_members(&mut self, state: KeyState, members: &[&[u8]]) -> bool {
-        let Some(mut rest) = self.keys.share_object(self.key).filter(|_| self.size <= EXTENDED_BYTES_MAX) else {
-            return false;
-        };
+        let Some(mut rest) = self.copy_of_collection() else { return false };
         let len = rest.len();
         for member in members {
             match &mut rest {

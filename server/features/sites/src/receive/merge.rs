@@ -116,7 +116,7 @@ impl Site {
     /// The version of a value to which a fragment is added.
     fn merged_version(&self, slot: u16, base: Version, fragment: Version, now_ms: u64) -> Version {
         // Two fragments may both lack what a third site has. The revision is ahead of those that are on their way.
-        let stays_fragment = self.names.len() > 2 && base.is_fragment() && !self.is_settled(base.stamp);
+        let stays_fragment = self.names.len() > 2 && base.is_fragment() && !self.is_settled(base.stamp, slot, now_ms);
         let ahead_ms = now_ms + self.clock.difference_max_ms.load(Relaxed);
         // A base from before a crash may lack members, so the merges of other sites win.
         let ahead_ms = if self.precedes_crash(slot, base) { 0 } else { ahead_ms };
@@ -176,7 +176,7 @@ impl<K: Keyspace> Receiver<'_, K> {
     pub(super) fn shrink(&mut self, shrink: &Shrink<'_>) {
         let Shrink { key, stamp, added, ref members, expiry_ms, .. } = *shrink;
         let Some(mut locked) = self.lock(key, SiteMode::Replicate) else { return };
-        if added < self.site.horizons.get(Horizon::Settled, locked.slot()) {
+        if added < self.site.horizons.get(Horizon::Applied, locked.slot()) {
             return;
         }
         let Some(old) = self.site.examine(key, &mut locked) else { return };
@@ -325,8 +325,9 @@ impl<K: Keyspace> Receiver<'_, K> {
             }
             [_, None] if locked.state().is_some() => return false,
             [None, None] => return false,
+            // The site that has missed the deletion may have passed its value on to the sender.
             [Some(Verdict::Doubtful { is_binding: true }), _] | [_, Some(_)]
-                if site.horizons.owed.load(Relaxed) & self.sender() != 0 =>
+                if site.horizons.owed.load(Relaxed) != 0 =>
             {
                 let tombstone = plain(key, slot, version.end());
                 if locked.state().is_some() {

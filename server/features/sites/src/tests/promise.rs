@@ -95,14 +95,16 @@ pub struct Promise {
     pub tagged: BTreeSet<Vec<u8>>,
     /// The sites in which a replica has taken over in this round, with all data. They cannot know that.
     pub failed_over: BTreeSet<usize>,
+    /// The last finished round in which a site has lost data.
+    last_failure: Option<usize>,
     /// The sites that have ever had a crash or a failover.
     crashed: BTreeSet<usize>,
     /// How often a site has made each collection from nothing in this round, or changed it while it was that new.
     pub new_collections: BTreeMap<Vec<u8>, usize>,
     /// The collections whose last command has added a member: its site, its time and the member.
     pub last_added: BTreeMap<Vec<u8>, (usize, u64, u64)>,
-    /// The members that a client has removed from each collection, and none has added since.
-    pub removed: BTreeMap<Vec<u8>, u64>,
+    /// The collections from which a site has removed members while it had at most a new one, since the last rest.
+    pub shrunk: BTreeSet<Vec<u8>>,
     /// The rounds after which all tombstones have gone.
     pub rested: BTreeSet<usize>,
     pub counts: BTreeMap<Exception, u64>,
@@ -219,8 +221,11 @@ impl Promise {
     /// Whether a site has created a key under `site-winner deletion` by a round, while a deletion of it had a tombstone.
     fn is_created_again(&self, world: &World, name: &[u8], round: usize) -> bool {
         let commands = self.commands_of(name);
-        // A site that has lost data may not know an earlier one.
-        let rested = if self.failed.is_empty() { self.rested.range(..round).last() } else { None };
+        let mut rested = self.rested.range(..round).last();
+        if !self.failed.is_empty() || self.last_failure.as_ref() > rested {
+            // An older copy may lack an earlier deletion, or still have its tombstone.
+            rested = None;
+        }
         let recent = commands.iter().filter(|it| it.round <= round && Some(&it.round) > rested);
         let is_creation = |it: &Command| matches!(it.act, Act::Write(_)) && it.seen.is_none();
         world.rules.deletion_wins(name) && recent.clone().any(Command::is_purge) && recent.clone().any(is_creation)
@@ -341,6 +346,13 @@ impl Promise {
         let Some(command) = ending(0) else { return };
         let mut exceptions = self.of_order(world, name, command.round, |shift_ms| ending(shift_ms).is_none()).to_vec();
         let is_write = matches!(command.act, Act::Write(_));
+        let is_within_skew = command.at_ms.abs_diff(self.origins[&entry.value].at_ms) < self.skew_ms;
+        exceptions.push((
+            Clocks,
+            self.skew_ms > world.skew_ms_max
+                && is_within_skew
+                && (!self.failed.is_empty() || self.last_failure.is_some()),
+        ));
         exceptions.push((SiteMemory, self.is_short_of_memory && is_write));
         // With two sites that did not fail, the deletion itself always holds.
         exceptions.push((
@@ -360,7 +372,7 @@ impl Promise {
             let is_in_file = !self.failed.is_empty() && !commands.is_empty();
             let is_within_skew = |it: &Command| it.at_ms.abs_diff(old.state.version.stamp.unix_ms()) < self.skew_ms;
             let exceptions = [
-                (NewCollection, old.members & self.removed.get(name).unwrap_or(&0) != 0),
+                (NewCollection, self.shrunk.contains(name)),
                 (NewCollection, world.sites() > 2 && self.new_collections.get(name) > Some(&1)),
                 (DelayedByACrash, commands.iter().any(|it| !it.is_safe)),
                 (SiteMemory, self.is_short_of_memory && is_in_file),
@@ -398,10 +410,16 @@ impl Promise {
             invalidation.may_be_lost &= invalidation.round < self.round || self.failed.contains_key(&invalidation.site);
         }
         self.latest.retain(|(site, _), _| !self.failed.contains_key(site));
+        if !self.failed.is_empty() {
+            self.last_failure = Some(self.round);
+        }
         self.crashed.extend(std::mem::take(&mut self.failed).into_keys());
         self.crashed.append(&mut self.failed_over);
         self.new_collections.clear();
         self.last_added.clear();
+        if self.rested.contains(&self.round) {
+            self.shrunk.clear();
+        }
         self.round += 1;
     }
 

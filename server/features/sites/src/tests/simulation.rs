@@ -20,7 +20,8 @@ const KEYS: usize = 14;
 const LARGE_BUDGET: usize = 1 << 20;
 
 /// Seeds that once failed.
-const REGRESSIONS: &[u64] = &[55_264_706_412, 72_738_131_227, 433_570_875_990, 569_116_203_928, 666_294_546_760];
+const REGRESSIONS: &[u64] =
+    &[55_264_706_412, 72_738_131_227, 433_570_875_990, 569_116_203_928, 666_294_546_760, 950_055_173_551];
 
 fn name(prefix: &str, number: usize) -> Vec<u8> {
     format!("{prefix}{number}").into_bytes()
@@ -198,7 +199,6 @@ impl Simulation {
             4..13 if may_change || old.is_none() => {
                 promise.command(world, site, &key, if old.is_some() { Act::Change } else { Act::Create });
                 node.add(&key, self.last_value);
-                *promise.removed.entry(key.clone()).or_default() &= !(1 << (self.last_value % 64));
                 if node.get(&key).is_some_and(|new| new.state.version.is_fragment()) {
                     *promise.new_collections.entry(key.clone()).or_default() += 1;
                 }
@@ -212,9 +212,10 @@ impl Simulation {
                 true
             }
             14 | 15 if may_change => {
-                let mask = random.next();
-                *promise.removed.entry(key.clone()).or_default() |= mask;
-                node.remove_members(&key, mask);
+                if old.is_none_or(|old| old.state.version.is_fragment()) {
+                    promise.shrunk.insert(key.clone());
+                }
+                node.remove_members(&key, random.next());
                 true
             }
             _ => false,
