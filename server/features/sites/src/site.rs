@@ -337,15 +337,16 @@ impl Site {
         let stamp = clock.next_in_sequence(keys.now_ms(), self.number);
         self.publish_mark(keys, stamp);
         let has_crashed = !horizons.is_intact.swap(true, Relaxed);
+        let has_files = self.watermarks.lock().noted.is_some();
+        self.take_over_watermarks(keys, slots, stamp, has_crashed);
         if has_crashed {
             let slots = ranges(slots.iter().copied());
             self.publish(keys, &Metadata::Horizon { horizon: Horizon::Crashed, slots, stamp });
         }
-        if has_crashed && self.watermarks.lock().noted.is_some() {
+        if has_crashed && has_files {
             // Tombstones from a wrong clock may have been released since the file. They would delete all later writes.
             self.publish(keys, &Metadata::DiscardAhead { now_ms: keys.now_ms() });
         }
-        self.take_over_watermarks(keys, slots, stamp);
         if horizons.is_primary_catching_up.load(Relaxed) {
             // The last owner of the slots had not caught up.
             horizons.has_caught_up.store(false, Relaxed);

@@ -166,7 +166,13 @@ impl Site {
     }
 
     /// Starts the queue for some slots, at a mark.
-    pub(crate) fn take_over_watermarks(&self, keys: &impl Keyspace, slots: &[u16], taken_over: Stamp) {
+    pub(crate) fn take_over_watermarks(
+        &self,
+        keys: &impl Keyspace,
+        slots: &[u16],
+        taken_over: Stamp,
+        follows_crash: bool,
+    ) {
         let noted = self.watermarks.lock().noted.take().unwrap_or_default();
         for &slot in slots {
             let empty_at_ms = keys.is_empty(slot).then(|| keys.now_ms());
@@ -182,11 +188,15 @@ impl Site {
                 since,
                 inherited: if hides_crash { Stamp::NONE } else { base },
                 complete_since: if hides_crash { crashed } else { taken_over },
-                follows_crash: crashed >= taken_over,
+                follows_crash,
                 unchecked: ALL_SITES,
                 empty_at_ms,
             };
             drop(watermarks);
+            if hides_crash && follows_crash {
+                // The horizon is about to move, and no later owner would know of the doubt.
+                self.clear_slot(keys, slot, &mut 0);
+            }
             self.recover_invalidation(keys, slot, noted.get(usize::from(slot)).copied().unwrap_or_default());
         }
     }

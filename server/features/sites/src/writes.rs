@@ -245,12 +245,16 @@ impl Site {
             // The next partial write has to be added to the copies that other sites have.
             self.tombstones.note_recreated(key, slot, version);
         }
+        // A link that misses a queued key looks for its tombstone. A sync does not, nor is that of a fragment found.
+        let is_syncing = self.tombstones.released.get() <= self.horizons.last_gap.get();
+        if is_syncing && self.tombstones.get(key, slot).is_some_and(|labeled| labeled.bound == version) {
+            self.enqueue(ALL_SITES, QueueReason::Changed, key);
+        }
         if version.unix_ms() < self.horizons.settled_ms.load(Relaxed) || version == Version::fragment(version.stamp) {
             return None;
         }
         let kind = TombstoneKind { is_binding: self.is_owed(version), prefix_len, ..TombstoneKind::default() };
-        // A link that misses a queued key looks for its tombstone. It would not find that of a fragment, and a sync none at all.
-        let is_queued = version.is_fragment() || self.tombstones.released.get() <= self.horizons.last_gap.get();
+        let is_queued = is_syncing || version.is_fragment();
         self.bury_write(Tombstone { key, slot, kind, bound: version }, if is_queued { ALL_SITES } else { 0 })
     }
 

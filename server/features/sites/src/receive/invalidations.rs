@@ -34,9 +34,9 @@ impl<K: Keyspace> Receiver<'_, K> {
         if is_invalidation(watermark) && inherited.is_some_and(|inherited| watermark > inherited) {
             self.answer(Answer::Ahead { slot, watermark });
         }
-        let latest_ms = base.unix_ms() + self.site.clock.difference_max_ms.load(Relaxed);
+        let skew_ms = self.site.clock.difference_max_ms.load(Relaxed);
         // A start in the future was timed by a wrong clock.
-        let precedes_keys = latest_ms < empty_at_ms && empty_at_ms <= self.keys.now_ms();
+        let precedes_keys = base.unix_ms() + skew_ms < empty_at_ms && empty_at_ms <= self.keys.now_ms() + skew_ms;
         if is_invalidation(base) && watermark < base && !precedes_keys {
             if !std::mem::replace(&mut self.has_ended_leases, true) {
                 self.keys.end_leases();

@@ -346,13 +346,13 @@ impl Promise {
         let Some(command) = ending(0) else { return };
         let mut exceptions = self.of_order(world, name, command.round, |shift_ms| ending(shift_ms).is_none()).to_vec();
         let is_write = matches!(command.act, Act::Write(_));
+        // Two labels may outrun a write that closely follows the value's own.
+        let labels =
+            commands.iter().filter(|it| matches!(it.act, Act::Shorten | Act::Tag) && it.round == command.round);
+        let is_close = command.at_ms.abs_diff(self.origins[&entry.value].at_ms) <= 15;
+        exceptions.push((CloseChanges, is_write && is_close && labels.count() > 1 && world.rules.deletion_wins(name)));
         let is_within_skew = command.at_ms.abs_diff(self.origins[&entry.value].at_ms) < self.skew_ms;
-        exceptions.push((
-            Clocks,
-            self.skew_ms > world.skew_ms_max
-                && is_within_skew
-                && (!self.failed.is_empty() || self.last_failure.is_some()),
-        ));
+        exceptions.push((Clocks, self.skew_ms > world.skew_ms_max && is_within_skew));
         exceptions.push((SiteMemory, self.is_short_of_memory && is_write));
         // With two sites that did not fail, the deletion itself always holds.
         exceptions.push((

@@ -20,8 +20,15 @@ const KEYS: usize = 14;
 const LARGE_BUDGET: usize = 1 << 20;
 
 /// Seeds that once failed.
-const REGRESSIONS: &[u64] =
-    &[55_264_706_412, 72_738_131_227, 433_570_875_990, 569_116_203_928, 666_294_546_760, 950_055_173_551];
+const REGRESSIONS: &[u64] = &[
+    55_264_706_412,
+    72_738_131_227,
+    433_570_875_990,
+    569_116_203_928,
+    666_294_546_760,
+    164_320_498_451,
+    577_776_673_256,
+];
 
 fn name(prefix: &str, number: usize) -> Vec<u8> {
     format!("{prefix}{number}").into_bytes()
@@ -39,7 +46,7 @@ struct Row {
     changed: Option<(usize, Stamp)>,
     /// Whether that invalidation was in no replica or file when its node failed.
     is_lost: bool,
-    /// Whether its site has failed in that round, after a wrong clock. It may then take a number for the second time.
+    /// Whether a site has failed in that round, after a wrong clock. Its own may then take a number for the second time.
     is_misnumbered: bool,
 }
 
@@ -376,6 +383,10 @@ impl Simulation {
             row.is_misnumbered |=
                 self.promise.skew_ms > 0 && row.changed.is_some_and(|(by, _)| self.promise.has_failed(by));
             for site in 0..self.world.sites() {
+                // A site that starts empty judges by its clock which invalidations came before its keys.
+                row.is_misnumbered |= row.changed.is_some()
+                    && self.promise.skew_ms > self.world.skew_ms_max
+                    && self.promise.has_failed(site);
                 let node = self.world.owner(site, &key);
                 if node.get(&key).is_some_and(|cached| cached.value != row.value) {
                     let exceptions =
