@@ -174,12 +174,15 @@ impl Site {
         self.bury_write(Tombstone { key: write.key, slot: write.slot, kind, bound: version }, 0)
     }
 
-    /// Adds the tombstone of a write. It also stands for a deleted group or a forgotten tombstone, which it may overtake.
+    /// Adds the tombstone of a write. It also stands for an earlier deletion of the key or its group, which it may overtake.
     pub(crate) fn bury_write<'a>(&self, mut tombstone: Tombstone<'a>, receivers: u8) -> Option<Metadata<'a>> {
         let Tombstone { key, slot, .. } = tombstone;
-        let is_forgotten =
-            matches!(self.tombstones.verdict(key, slot, Version::default()), Some(Verdict::Doubtful { .. }));
-        tombstone.kind.is_of_write = !is_forgotten && self.deleted_prefix(key, slot) == Stamp::NONE;
+        tombstone.kind.is_of_write = match self.tombstones.verdict(key, slot, Version::default()) {
+            _ if self.deleted_prefix(key, slot) != Stamp::NONE => false,
+            Some(Verdict::Deleted(earlier)) => earlier.kind.is_of_write,
+            Some(Verdict::Doubtful { .. }) => false,
+            None => true,
+        };
         self.bury(tombstone, receivers)
     }
 

@@ -275,7 +275,7 @@ impl Promise {
         };
         // Under `lease on`, a purge that a site repeats also ends what was written soon after it.
         let is_current = |it: &Command| {
-            let loads = it.at_ms..it.at_ms + world.rules.load_ms_max(name);
+            let loads = it.at_ms..it.at_ms + world.rules.load_ms_max(name) + self.skew_ms;
             it.round == self.round || it.is_purge() && loads.contains(&self.origins[&old.value].at_ms)
         };
         if is_ended(0, &is_current) {

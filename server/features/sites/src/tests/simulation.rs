@@ -28,6 +28,7 @@ const REGRESSIONS: &[u64] = &[
     666_294_546_760,
     164_320_498_451,
     577_776_673_256,
+    99_532_828_991,
 ];
 
 fn name(prefix: &str, number: usize) -> Vec<u8> {
