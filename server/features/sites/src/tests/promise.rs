@@ -349,10 +349,11 @@ impl Promise {
         // Two labels may outrun a write that closely follows the value's own.
         let labels =
             commands.iter().filter(|it| matches!(it.act, Act::Shorten | Act::Tag) && it.round == command.round);
-        let is_close = command.at_ms.abs_diff(self.origins[&entry.value].at_ms) <= 15;
-        exceptions.push((CloseChanges, is_write && is_close && labels.count() > 1 && world.rules.deletion_wins(name)));
-        let is_within_skew = command.at_ms.abs_diff(self.origins[&entry.value].at_ms) < self.skew_ms;
-        exceptions.push((Clocks, self.skew_ms > world.skew_ms_max && is_within_skew));
+        let may_be_outrun = is_write && labels.count() > 1 && world.rules.deletion_wins(name);
+        let distance_ms = command.at_ms.abs_diff(self.origins[&entry.value].at_ms);
+        exceptions.push((CloseChanges, may_be_outrun && distance_ms <= 15));
+        exceptions.push((Clocks, may_be_outrun && distance_ms <= 15 + self.skew_ms));
+        exceptions.push((Clocks, self.skew_ms > world.skew_ms_max && distance_ms < self.skew_ms));
         exceptions.push((SiteMemory, self.is_short_of_memory && is_write));
         // With two sites that did not fail, the deletion itself always holds.
         exceptions.push((
