@@ -8,7 +8,14 @@ from contextlib import ExitStack
 
 from compression import row, table
 from servers import BenchmarkError, Server, wait_until
-from site_pair import SESSIONS, TTL_SECONDS, Sites, save_and_stop, session_key, wait_for_marker
+from site_pair import (
+    SESSIONS,
+    TTL_SECONDS,
+    Sites,
+    save_and_stop,
+    session_key,
+    wait_for_marker,
+)
 from throttle import Throttle
 
 IDLE_SECONDS = 8
