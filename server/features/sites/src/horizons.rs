@@ -1,13 +1,14 @@
 //! How much of the sites' past each slot reflects. That lets tombstones go, and still finds a copy that lacks them.
 //!
 //! A node cuts its history with **marks**, which are stamps of its sequence. A link tells its receiver the last mark up to
-//! which it has delivered everything. Each slot has three horizons, which travel with its keys:
+//! which it has delivered everything. Each slot has four horizons, which travel with its keys:
 //!
 //! | Horizon | Meaning |
 //! |---|---|
 //! | applied | this copy has all that the other sites had at this mark |
 //! | settled | all sites had reached this as their applied horizon, so earlier tombstones are released |
 //! | crashed | this copy may lack changes that its site had before this mark |
+//! | recovered | the same, and the slot had keys then, which may have missed an invalidation |
 //!
 //! So no site's applied horizon is below another's settled one, unless it has gone back to an older copy. Such a slot is
 //! **behind**: an old key that the other site does not hold may be deleted. The site that is behind drops it.
@@ -29,12 +30,13 @@ pub enum Horizon {
     Applied,
     Settled,
     Crashed,
+    Recovered,
 }
-wire_enum!(Horizon { 0 => Applied {}, 1 => Settled {}, 2 => Crashed {} });
+wire_enum!(Horizon { 0 => Applied {}, 1 => Settled {}, 2 => Crashed {}, 3 => Recovered {} });
 
 #[derive(Default)]
 pub struct Horizons {
-    by_slot: [Box<[SharedStamp]>; 3],
+    by_slot: [Box<[SharedStamp]>; 4],
     /// For each slot, the highest stamp of the values that the node has taken over or restored.
     pub inherited: Box<[SharedStamp]>,
     pub mark: SharedStamp,
@@ -68,7 +70,7 @@ pub struct Horizons {
 
 impl Horizons {
     pub fn new(slots: u16) -> Horizons {
-        let by_slot = [slots; 3].map(SharedStamp::for_slots);
+        let by_slot = [slots; 4].map(SharedStamp::for_slots);
         Horizons { by_slot, inherited: SharedStamp::for_slots(slots), ..Horizons::default() }
     }
 

@@ -116,7 +116,7 @@ impl Metadata<'_> {
     pub fn format(&self) -> usize {
         match self {
             Metadata::Tombstone { .. } | Metadata::Watermark { .. } => 0,
-            Metadata::Shrink { .. } => 2,
+            Metadata::Shrink { .. } | Metadata::Horizon { horizon: Horizon::Recovered, .. } => 2,
             _ => 1,
         }
     }
@@ -312,7 +312,7 @@ impl Site {
                 visit(Some(Metadata::Shrink { shrink }));
             }
         });
-        for horizon in [Horizon::Settled, Horizon::Crashed] {
+        for horizon in [Horizon::Settled, Horizon::Crashed, Horizon::Recovered] {
             horizons.each_metadata(horizon, slots, |metadata| visit(Some(metadata)));
         }
         horizons.eras.lock().iter().for_each(|(&db, &stamp)| visit(Some(Metadata::Era { db, stamp })));

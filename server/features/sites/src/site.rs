@@ -340,8 +340,10 @@ impl Site {
         let has_files = self.watermarks.lock().noted.is_some();
         self.take_over_watermarks(keys, slots, stamp, has_crashed);
         if has_crashed {
+            let with_keys = ranges(slots.iter().copied().filter(|slot| !keys.is_empty(*slot)));
             let slots = ranges(slots.iter().copied());
             self.publish(keys, &Metadata::Horizon { horizon: Horizon::Crashed, slots, stamp });
+            self.publish(keys, &Metadata::Horizon { horizon: Horizon::Recovered, slots: with_keys, stamp });
         }
         if has_crashed && has_files {
             // Tombstones from a wrong clock may have been released since the file. They would delete all later writes.

@@ -179,7 +179,7 @@ impl Site {
             let mut watermarks = self.watermarks.lock();
             let base = watermarks.by_site[OWN][usize::from(slot)];
             let since = watermarks.queue.end();
-            let crashed = self.horizons.get(Horizon::Crashed, slot);
+            let crashed = self.horizons.get(Horizon::Recovered, slot);
             // An invalidation since an earlier crash hides those that were lost in it, until the other sites have answered.
             let hides_crash =
                 crashed != Stamp::NONE && (self.horizons.get(Horizon::Applied, slot)..base).contains(&crashed);
