@@ -198,3 +198,26 @@ fn west_restarts_from_a_snapshot_with_overwritten_and_expired_values() {
 fn west_restarts_from_a_snapshot_after_the_tombstones_have_gone() {
     restart_west_from_a_snapshot(TwoSites::wait_until_tombstones_are_gone);
 }
+
+#[test]
+#[ignore = "waits for tombstones to go; tests/long runs it"]
+fn an_old_collection_is_not_new_again_after_a_restart() {
+    let mut sites = TwoSites::start_with_clocks(&[("--save", "3600 1")]);
+    let mut east = sites.nodes.client(EAST);
+    east.check("HSET session:old user ann", "1");
+    sites.wait_until_tombstones_are_gone();
+    skip_an_hour(&sites);
+    east.check("DEL session:other", "0");
+    sites.wait_until_tombstones_are_gone();
+    sites.nodes.stop(WEST);
+    let mut west = sites.run(WEST);
+    sites.settle();
+    sites.partition();
+    east.check("SET session:old earlier", "OK");
+    east.check("DEBUG SLEEP 0.05", "OK");
+    west.check("HSET session:old seen later", "1");
+    sites.heal();
+    for mut client in [east, west] {
+        client.check_unordered("HVALS session:old", &["ann", "later"]);
+    }
+}
