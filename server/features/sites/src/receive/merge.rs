@@ -338,6 +338,10 @@ impl<K: Keyspace> Receiver<'_, K> {
             // Only the value tells whether a forgotten group has it.
             _ if matches!(content, Content::Offer { .. }) && site.groups.lock().has_forgotten() => return false,
             _ => {
+                // The sender has left out any deletion that this value follows.
+                if locked.state().is_some() && !version.is_fragment() {
+                    self.end_older_values(key, locked, version);
+                }
                 site.horizons.has_refused.store(true, Relaxed);
                 self.answer(Answer::Refused { key, version });
                 return true;

@@ -29,6 +29,7 @@ const REGRESSIONS: &[u64] = &[
     164_320_498_451,
     577_776_673_256,
     99_532_828_991,
+    756_907_052_357,
 ];
 
 fn name(prefix: &str, number: usize) -> Vec<u8> {
