@@ -179,15 +179,15 @@ impl Site {
             let mut watermarks = self.watermarks.lock();
             let base = watermarks.by_site[OWN][usize::from(slot)];
             let since = watermarks.queue.end();
-            let crashed = self.horizons.get(Horizon::Recovered, slot);
+            let recovered = self.horizons.get(Horizon::Recovered, slot);
             // An invalidation since an earlier crash hides those that were lost in it, until the other sites have answered.
             let hides_crash =
-                crashed != Stamp::NONE && (self.horizons.get(Horizon::Applied, slot)..base).contains(&crashed);
+                recovered != Stamp::NONE && (self.horizons.get(Horizon::Applied, slot)..base).contains(&recovered);
             watermarks.slots[usize::from(slot)] = QueuedSlot {
                 base,
                 since,
                 inherited: if hides_crash { Stamp::NONE } else { base },
-                complete_since: if hides_crash { crashed } else { taken_over },
+                complete_since: if hides_crash { recovered } else { taken_over },
                 follows_crash,
                 unchecked: ALL_SITES,
                 empty_at_ms,

@@ -133,25 +133,12 @@ impl Link {
         };
         let is_large = locked.size() > LARGE_BYTES;
         // The receiver may add a fragment to an older value, or find that one was written later.
-        let is_fragment = state.version.is_fragment();
-        let may_combine = is_fragment || rule.deletion_wins;
+        let may_combine = state.version.is_fragment() || rule.deletion_wins;
         if is_large && (is_written || self.bulk.is_paused(key)) || may_combine && self.bulk.repeats_tombstones() {
             return self.bulk.defer(key, slot, waiting);
         }
-        let mut settled = Stamp::NONE;
-        if may_combine {
-            batch.follows_deletions = true;
-            let verdict = site.tombstones.verdict(key, slot, Version::default());
-            if let Some(Verdict::Deleted(tombstone)) = verdict
-                && (is_fragment || !tombstone.kind.is_of_write)
-            {
-                self.add_tombstone(site, tombstone, batch);
-            }
-            if is_fragment || !matches!(verdict, Some(Verdict::Doubtful { .. })) && !site.groups.lock().has_forgotten()
-            {
-                settled = site.horizons.get(Horizon::Settled, slot).max(Version::UNSTAMPED.stamp);
-            }
-        }
+        let settled =
+            if may_combine { self.add_earlier_deletions(site, key, slot, state.version, batch) } else { Stamp::NONE };
         let context = ValueContext { is_confirmed: waiting.is_confirmed, settled };
         locked.read(|value| {
             let bytes = key.name.len() + value.bytes.len() + value.tags.iter().map(|tag| 4 + tag.len()).sum::<usize>();
@@ -168,5 +155,30 @@ impl Link {
                 batch.add(&change);
             }
         });
+    }
+
+    /// Makes deletions arrive before a value that the receiver may combine with its own. Returns the slot's settled
+    /// horizon, or `Stamp::NONE` if a filter may hide a deletion and the value is complete.
+    fn add_earlier_deletions(
+        &self,
+        site: &Site,
+        key: KeyName<'_>,
+        slot: u16,
+        version: Version,
+        batch: &mut Batch,
+    ) -> Stamp {
+        batch.follows_deletions = true;
+        let verdict = site.tombstones.verdict(key, slot, Version::default());
+        if let Some(Verdict::Deleted(tombstone)) = verdict
+            && (version.is_fragment() || !tombstone.kind.is_of_write)
+        {
+            self.add_tombstone(site, tombstone, batch);
+        }
+        if !version.is_fragment()
+            && (matches!(verdict, Some(Verdict::Doubtful { .. })) || site.groups.lock().has_forgotten())
+        {
+            return Stamp::NONE;
+        }
+        site.horizons.get(Horizon::Settled, slot).max(Version::UNSTAMPED.stamp)
     }
 }
