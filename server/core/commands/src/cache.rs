@@ -189,6 +189,7 @@ fn set(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
                 "ERR a node of the cluster runs an earlier version, which lacks the field {field}: upgrade it first"
             )));
         }
+        let new = RulePolicy { absent_value: new.absent_value.map(AbsentMarker::for_older_nodes), ..new };
         return cluster::set_rule(cx, prefix, Some(new.line()), |reply, _| reply.ok());
     }
     if !cx.engine.rules.update(prefix, |old| change(old).map(Some))? {

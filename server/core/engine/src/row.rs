@@ -59,6 +59,8 @@ pub struct Command {
     pub databases: DatabaseArgs,
     /// How subscribers of writes see the command.
     pub operation: KeyOperation,
+    /// The command whose work this one ends. An ACL rule that covers that command covers this one too.
+    pub permitted_with: Option<&'static str>,
 }
 
 /// The arguments of a command that logs and `MONITOR` must not show.
@@ -102,6 +104,7 @@ pub const COMMAND: Command = Command {
     channels: ChannelArgs::None,
     databases: DatabaseArgs::OfKeys,
     operation: KeyOperation::Write,
+    permitted_with: None,
 };
 
 /// The default handler. It never runs, since the arity check refuses calls without a subcommand.

@@ -83,7 +83,17 @@ const NAMED_MARKERS: &[NamedMarker] = &[
         encodings: OtherEncodings::Listed(&[]),
         memcached_flags: 0,
     },
+    SPRING,
 ];
+
+const SPRING: NamedMarker = NamedMarker {
+    name: "spring",
+    description: "null (Spring's NullValue)",
+    // Spring's cache writes these bytes whatever the serializer of its values.
+    answer: b"\xac\xed\x00\x05sr\x00+org.springframework.cache.support.NullValue\0\0\0\0\0\0\0\x01\x02\0\0xp",
+    encodings: OtherEncodings::Listed(&[]),
+    memcached_flags: 0,
+};
 
 impl AbsentMarker {
     /// Parses the field `absent-value`.
@@ -98,10 +108,19 @@ impl AbsentMarker {
     pub(super) fn parse_notation(text: &str) -> Result<AbsentMarker, RuleValueError> {
         let lowercase = text.to_ascii_lowercase();
         let form = match lowercase.strip_prefix(HEX_PREFIX) {
-            Some(digits) => decode_hex(digits).map(MarkerForm::Binary),
+            Some(digits) => match decode_hex(digits) {
+                Some(bytes) if *bytes == *SPRING.answer => Some(MarkerForm::Named(&SPRING)),
+                bytes => bytes.map(MarkerForm::Binary),
+            },
             None => NAMED_MARKERS.iter().find(|named| named.name == lowercase).map(MarkerForm::Named),
         };
         AbsentMarker(form.ok_or_else(|| RuleValueError::AbsentMarker(text.to_owned()))?).checked()
+    }
+
+    /// The same marker in a notation that nodes without the name `spring` understand. Parsing restores the name.
+    #[must_use]
+    pub fn for_older_nodes(self) -> AbsentMarker {
+        if self.0 == MarkerForm::Named(&SPRING) { AbsentMarker(MarkerForm::Binary(SPRING.answer.into())) } else { self }
     }
 
     fn checked(self) -> Result<AbsentMarker, RuleValueError> {

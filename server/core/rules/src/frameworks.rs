@@ -174,6 +174,11 @@ pub const FRAMEWORKS: &[Framework] = &[
         name: "Spring",
         signs: &[KeySign::Through("::")],
         stale_fields: "stale-while-revalidate 5m",
+        marker: Some("spring"),
+        limit: Some(
+            "On Lettuce, its threads share a connection, which cannot wait for a lease. The adapter \
+             larder-spring-cache spares those loads.",
+        ),
         ..FRAMEWORK
     },
     Framework {

@@ -72,6 +72,8 @@ pub struct LoadLease {
     first_until_ms: Option<u64>,
     /// Whether the holder reports the end of its load, with its token.
     is_explicit: bool,
+    /// The hashes of the tags that the holder has announced for its value.
+    tag_hashes: Box<[u64]>,
     /// How long the slowest of the key's last loads took, unless a later one has failed.
     pub usual_ms: Option<u64>,
     turns: Turns,
@@ -149,6 +151,7 @@ impl LoadLease {
         (self.holder, self.token, self.state) = (holder, token, LeaseState::Held);
         (self.since_ms, self.until_ms) = (now_ms, now_ms + lease_ms);
         self.first_until_ms.get_or_insert(self.until_ms);
+        self.tag_hashes = Box::default();
     }
 
     /// Decides what a connection gets that asks for the key now.
@@ -366,6 +369,23 @@ impl LoadLease {
     /// The token, if the lease is held.
     pub fn token(&self) -> Option<u64> {
         (self.state == LeaseState::Held).then_some(self.token)
+    }
+
+    /// The token, if a client holds the lease that presents it with its value.
+    pub fn explicit_token(&self) -> Option<u64> {
+        self.token().filter(|_| self.is_explicit && self.holder != 0)
+    }
+
+    /// Records which tags the value of the load with this token will have.
+    pub fn set_tag_hashes(&mut self, token: u64, hashes: Box<[u64]>) {
+        if self.is_held_with(token) {
+            self.tag_hashes = hashes;
+        }
+    }
+
+    /// The hashes of the tags that were announced under this token.
+    pub fn tag_hashes(&self, token: u64) -> &[u64] {
+        if self.token == token { &self.tag_hashes } else { &[] }
     }
 
     /// The number of failed loads in a row.

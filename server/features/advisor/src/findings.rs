@@ -192,6 +192,7 @@ impl Group<'_> {
         let remedy = match marker.get(1) {
             Some(&"django") => "If their rows do not exist, let the application store None for them.",
             Some(&"laravel") => "If their rows do not exist, let the application store false for them.",
+            Some(&"spring") => "If their rows do not exist, let the application return null and cache it.",
             Some(&"rails") => "If their rows do not exist, let the application store nil for them.",
             Some(_) => "If their rows do not exist, let the application store null for them.",
             None => "The rule has a marker for missing rows, which the application does not store.",

@@ -117,11 +117,7 @@ impl<'a> EntryOptions<'a> {
                     .ok_or(ErrorReply::text("ERR STALE must be followed by a positive number of milliseconds"))?;
                 options.meta = Some(CacheMeta::new(stale_ms, 0));
             } else if options.tags.is_empty() && args.take("TAGS") {
-                let count = usize::try_from(args.int()?).ok().filter(|count| (1..=args.len()).contains(count));
-                let count =
-                    count.ok_or(ErrorReply::text("ERR TAGS must be followed by the number of tags and the tags"))?;
-                options.tags = (0..count).map(|_| args.word()).collect::<Result<_, _>>()?;
-                check_tags(&options.tags)?;
+                options.tags = take_tags(args)?;
             } else if let ExpiryOption::Unspecified = options.lifetime {
                 options.lifetime = ExpiryOption::parse_required(args)?;
             } else {
@@ -155,6 +151,15 @@ impl<'a> EntryOptions<'a> {
         }
         add_tags(cx, key, &self.tags);
     }
+}
+
+/// Parses what follows the word `TAGS`.
+pub(super) fn take_tags<'a>(args: &mut Args<'a>) -> Result<Vec<&'a [u8]>, ErrorReply> {
+    let count = usize::try_from(args.int()?).ok().filter(|count| (1..=args.len()).contains(count));
+    let count = count.ok_or(ErrorReply::text("ERR TAGS must be followed by the number of tags and the tags"))?;
+    let tags: Vec<&[u8]> = (0..count).map(|_| args.word()).collect::<Result<_, _>>()?;
+    check_tags(&tags)?;
+    Ok(tags)
 }
 
 fn check_tags(tags: &[&[u8]]) -> Result<(), ErrorReply> {

@@ -1,7 +1,7 @@
 //! Commands for clients that take part in caching. They return the state of a value, and accept the lease under which
 //! it was loaded.
 
-use super::invalidation::{EntryOptions, RETENTION, TAGS};
+use super::invalidation::{EntryOptions, RETENTION, TAGS, take_tags};
 use super::read::{LeaseLookup, LookupOutcome};
 use super::*;
 use crate::string::{self, ExpiryOption, SetMode};
@@ -41,15 +41,16 @@ pub const FAIL: Command = Command {
     args: &[key("key", KeyAccess::Read), int("token"), token("get", "GET").optional()],
     flags: Flags::FAST.union(Flags::STRING),
     operation: KeyOperation::Bookkeeping,
+    permitted_with: Some(GET.name),
     ..CACHE
 };
 
 pub const RENEW: Command = Command {
     name: "CACHE.RENEW",
     run: renew,
-    summary: "Lets the lease with this token last for this long from now, or with 0 releases it. Returns whether it was the \
-              key's lease.",
-    args: &[key("key", KeyAccess::Read), int("token"), int("milliseconds")],
+    summary: "Lets the lease with this token last for this long from now, or with 0 releases it. An invalidation of one \
+              of the tags ends it. Returns whether it was the key's lease.",
+    args: &[key("key", KeyAccess::Read), int("token"), int("milliseconds"), TAGS],
     ..FAIL
 };
 
@@ -290,9 +291,15 @@ fn renew(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let (key, token) = (args.key()?, args.int()?);
     let time_ms = u64::try_from(args.int()?).ok().filter(|time| *time <= LEASE_MS_MAX);
     let time_ms = time_ms.ok_or(ErrorReply::text("ERR a lease can be renewed for 0 to 86400000 milliseconds"))?;
+    let tags = if args.take("TAGS") { take_tags(args)? } else { Vec::new() };
+    args.expect_end()?;
     // An earlier command of a transaction may have changed the key.
     cx.store.notify_listener();
     let was_lease = u64::try_from(token).is_ok_and(|token| {
+        if !tags.is_empty() {
+            let hashes = tags.iter().map(|tag| cx.engine.recent_invalidations.hash_of_tag(tag)).collect();
+            write::with_lease(cx, key, |lease, _| lease.set_tag_hashes(token, hashes));
+        }
         // Nobody should go on waiting for a value that will be refused.
         let is_valid = may_fill(cx, key, token);
         renew_lease(cx, key, token, if is_valid { time_ms } else { 0 }) && is_valid
@@ -302,7 +309,7 @@ fn renew(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
 }
 
 /// Lets a lease last for `time_ms` from now, or with 0 releases it. Returns whether the key has a lease with this token.
-fn renew_lease(cx: &Ctx<'_>, key: Key<'_>, token: u64, time_ms: u64) -> bool {
+pub(super) fn renew_lease(cx: &Ctx<'_>, key: Key<'_>, token: u64, time_ms: u64) -> bool {
     let is_held = write::with_lease(cx, key, |lease, now_ms| lease.renew(token, now_ms, time_ms)) == Some(true);
     if is_held && time_ms == 0 {
         loads::end(cx.engine, key.bytes, token);

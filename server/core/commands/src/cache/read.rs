@@ -315,6 +315,7 @@ pub(super) fn request_lease(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, lookup:
     // Changes that were made before must not end the lease.
     cx.store.notify_listener();
     purges::apply(cx, key, &[]);
+    end_outdated_lease(cx, key);
     let token = cx.engine.recent_invalidations.next_token();
     let (mut terms, cycle) = with_cycle(cx, key, lease_terms(cx, key, rule, lookup));
     if is_only_for_loads(cx, key, terms.stale)
@@ -431,13 +432,25 @@ pub fn may_fill(cx: &Ctx<'_>, key: Key<'_>, token: u64) -> bool {
         && !is_invalidated_since(cx, key, token, &[])
 }
 
-/// Whether an invalidation since a lease was granted covers a value with these tags, or with those that capture will add.
+/// Ends the lease of a client with a token if an invalidation has outdated its load, so that nobody waits for a value that will
+/// be refused.
+fn end_outdated_lease(cx: &Ctx<'_>, key: Key<'_>) {
+    if let Some(Some(token)) = with_lease(cx, key, |lease, _| lease.explicit_token())
+        && is_invalidated_since(cx, key, token, &[])
+    {
+        super::lease_commands::renew_lease(cx, key, token, 0);
+    }
+}
+
+/// Whether an invalidation since a lease was granted covers a value with these tags, with those of the lease, or with those
+/// that capture will add.
 pub(super) fn is_invalidated_since(cx: &Ctx<'_>, key: Key<'_>, token: u64, tags: &[&[u8]]) -> bool {
     let recent = &cx.engine.recent_invalidations;
     let added = cx.engine.features.loader.as_ref().map(|loader| loader.tags_of_written(cx.session.db, key.bytes));
     let added: Vec<&[u8]> = added.iter().flatten().map(String::as_bytes).collect();
     recent.may_be_invalid(token, key.bytes, tags)
         || !added.is_empty() && recent.may_be_invalid(token, key.bytes, &added)
+        || with_lease(cx, key, |lease, _| recent.has_tag_since(token, lease.tag_hashes(token))) == Some(true)
 }
 
 /// Reports a failed load to the circuit breaker.

@@ -65,7 +65,7 @@ impl CommandRules {
             }
             Some(_) => self.apply_category(is_permitted, &name, commands)?,
             None => match commands.find_by_full_name(name.as_bytes()) {
-                Some(info) => self.set_with_subcommands(info, is_permitted),
+                Some(info) => self.set_with_dependents(info, is_permitted, commands),
                 None if is_foreign(&name) => {}
                 None if is_permitted => self.add_first_arg(&name, commands)?,
                 None => return Err(RuleError::UnknownCommand),
@@ -103,7 +103,7 @@ impl CommandRules {
         };
         for info in (commands.all)() {
             if is_affected(info) {
-                self.set_with_subcommands(info, is_permitted);
+                self.set_with_dependents(info, is_permitted, commands);
             }
             for sub in info.subcommands.iter().filter(|sub| is_affected(sub)) {
                 self.set(sub, is_permitted);
@@ -127,8 +127,12 @@ impl CommandRules {
         Ok(())
     }
 
-    fn set_with_subcommands(&mut self, info: &CommandInfo, is_permitted: bool) {
-        std::iter::once(info).chain(&info.subcommands).for_each(|each| self.set(each, is_permitted));
+    /// Sets a command, its subcommands, and the commands that are permitted with it.
+    fn set_with_dependents(&mut self, info: &CommandInfo, is_permitted: bool, commands: &CommandCatalog) {
+        let companions = (commands.all)().iter().filter(|other| other.row.permitted_with == Some(info.row.name));
+        for each in std::iter::once(info).chain(&info.subcommands).chain(companions) {
+            self.set(each, is_permitted);
+        }
     }
 
     fn set(&mut self, info: &CommandInfo, is_permitted: bool) {

@@ -49,6 +49,13 @@ struct InvalidationLog {
     forgotten_tag_token: u64,
 }
 
+impl InvalidationLog {
+    fn has_tag_since(&self, token: u64, hash: u64) -> bool {
+        let is_in = |known: &InvalidatedTags| known.tokens.get(&hash).is_some_and(|before| *before >= token);
+        token <= self.forgotten_tag_token || is_in(&self.tags) || is_in(&self.older_tags)
+    }
+}
+
 #[derive(Default)]
 struct InvalidatedTags {
     /// By the hash of the tag.
@@ -96,7 +103,7 @@ impl RecentInvalidations {
     /// Like [`RecentInvalidations::record`], for several tags.
     pub fn record_tags(&self, tags: &[&[u8]]) {
         for tag in tags {
-            let hash = self.hasher.hash_one(tag);
+            let hash = self.hash_of_tag(tag);
             let mut guard = self.log.lock();
             let log = &mut *guard;
             if log.tags.tokens.len() >= TAGS_MIN {
@@ -120,16 +127,24 @@ impl RecentInvalidations {
             InvalidationTarget::Prefix(prefix) => key_shape::covers(prefix, key),
             InvalidationTarget::TagPrefix(prefix) => tags.iter().any(|tag| key_shape::covers(prefix, tag)),
         };
-        let has_tag = |known: &InvalidatedTags| {
-            let token_of = |tag: &&[u8]| known.tokens.get(&self.hasher.hash_one(tag)).copied();
-            known.newest_token >= token && tags.iter().filter_map(token_of).any(|before| before >= token)
-        };
         let mut since = log.prefixes.iter().rev().take_while(|(before, _)| *before >= token);
         token <= log.forgotten_prefix_token
-            || token <= log.forgotten_tag_token && !tags.is_empty()
-            || has_tag(&log.tags)
-            || has_tag(&log.older_tags)
+            || tags.iter().any(|tag| log.has_tag_since(token, self.hash_of_tag(tag)))
             || since.any(|(_, target)| concerns(target))
+    }
+
+    /// What stands for a tag in [`RecentInvalidations::has_tag_since`].
+    pub fn hash_of_tag(&self, tag: &[u8]) -> u64 {
+        self.hasher.hash_one(tag)
+    }
+
+    /// Whether one of the tags with these hashes may have been invalidated since this lease was granted.
+    pub fn has_tag_since(&self, token: u64, hashes: &[u64]) -> bool {
+        if hashes.is_empty() || token > self.newest_token.load(SeqCst) {
+            return false;
+        }
+        let log = self.log.lock();
+        hashes.iter().any(|hash| log.has_tag_since(token, *hash))
     }
 }
 

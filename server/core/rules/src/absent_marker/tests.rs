@@ -72,10 +72,20 @@ fn each_field_replaces_the_other_and_parses_back() {
 }
 
 #[test]
+fn the_marker_of_spring_reaches_older_nodes_as_bytes() {
+    const BYTES: &str = "hex:aced00057372002b6f72672e737072696e676672616d65776f726b2e63616368652e737570706f72742e4e756c\
+                         6c56616c756500000000000000010200007870";
+    let named = AbsentMarker::parse_notation("spring").unwrap();
+    assert_eq!(named.clone().for_older_nodes().notation().unwrap(), BYTES);
+    assert_eq!(AbsentMarker::parse_notation(BYTES).unwrap(), named);
+    assert_eq!(named.notation().unwrap(), "spring");
+}
+
+#[test]
 fn invalid_markers_are_refused() {
     let too_long = format!("hex:{}", "00".repeat(ABSENT_MAX + 1));
     for (text, expected) in [
-        ("flask", "'flask' is not a marker: use django, rails, php, laravel, json, or bytes"),
+        ("flask", "'flask' is not a marker: use django, rails, php, laravel, json, spring, or bytes"),
         ("hex:0", "is not a marker"),
         ("hex:+1", "is not a marker"),
         ("hex:\u{e9}", "is not a marker"),

@@ -132,14 +132,16 @@ fn locks_are_known_by_their_use() {
 }
 
 #[test]
-fn spring_gets_no_marker_that_it_cannot_read() {
+fn spring_gets_its_marker_and_hears_of_the_adapter() {
     let mut shop = Application::new();
     for number in 0..100 {
         shop.load(0..1, &format!("GET products::{number}"), 10, &format!("SET products::{number} v"));
         shop.run(1, &format!("GET products::{}", 1000 + number));
     }
     shop.pass(2000);
-    assert_eq!((shop.advice().len(), shop.notes()), (0, vec!["skipped products::".to_owned()]));
+    let rule = "CACHE.RULE SET products:: absent-marker spring negative-ttl 1m guard products";
+    assert_eq!(shop.advice(), [format!("possible penetration: {rule}")]);
+    assert_eq!(shop.notes(), ["cannot see products::"]);
 }
 
 #[test]

@@ -257,3 +257,39 @@ fn a_plain_read_holds_up_a_client_with_a_token_no_longer_than_others() {
     test.client.check("GET hot:2", "$-1");
     assert_eq!(cache_get(&mut test.client, "CACHE.GET hot:2 LEASE 1000").0, "lease", "it does not wait for itself");
 }
+
+#[test]
+fn nobody_waits_for_a_load_that_an_invalidation_has_outdated() {
+    for invalidation in ["CACHE.INVALIDATE blue", "CACHE.CLEAR a"] {
+        let mut test = RuleTest::bare();
+        let mut other = test.client.connect();
+        let (_, _, token) = cache_get(&mut test.client, "CACHE.GET a LEASE 2000");
+        test.client.check(&format!("CACHE.RENEW a {token} 2000 TAGS 2 red blue"), ":1");
+        // A later renewal keeps the tags, and one with another token changes nothing.
+        test.client.check(&format!("CACHE.RENEW a {token} 2000"), ":1");
+        other.check(&format!("CACHE.RENEW a {} 2000 TAGS 1 green", token + 1), ":0");
+        other.run("CACHE.INVALIDATE green");
+        other.run("CACHE.CLEAR b");
+        assert_eq!(cache_get(&mut other, "CACHE.GET a LEASE 2000").0, "wait");
+        other.run(invalidation);
+        let (status, _, next) = cache_get(&mut other, "CACHE.GET a LEASE 2000");
+        assert_eq!(status, "lease", "{invalidation}");
+        test.client.check(&format!("CACHE.RENEW a {token} 2000"), ":0");
+        // The next lease does not inherit the tags.
+        other.run("CACHE.INVALIDATE red");
+        other.check(&format!("CACHE.FILL a {next} new"), "+OK");
+    }
+}
+
+#[test]
+fn the_tags_of_a_lease_count_from_its_grant() {
+    let mut test = RuleTest::bare();
+    let (_, _, token) = cache_get(&mut test.client, "CACHE.GET a LEASE 2000");
+    test.client.run("CACHE.INVALIDATE red");
+    let renewal = format!("CACHE.RENEW a {token} 2000");
+    test.client
+        .check(&format!("{renewal} TAGS 2 red"), "-ERR TAGS must be followed by the number of tags and the tags");
+    test.client.check(&format!("{renewal} TAGS 1 red blue"), "-ERR syntax error");
+    test.client.check(&format!("{renewal} TAGS 1 red"), ":0");
+    assert_eq!(cache_get(&mut test.client, "CACHE.GET a LEASE 2000").0, "lease");
+}
