@@ -17,6 +17,7 @@ mod observe;
 mod read;
 mod removals;
 mod server;
+mod silence;
 mod single_flight;
 mod stats;
 mod sync_connections;
@@ -78,6 +79,7 @@ use std::time::Duration;
 /// error.
 pub struct Cache<V> {
     inner: Arc<CacheInner<V>>,
+    tags: Arc<[String]>,
 }
 
 struct CacheInner<V> {
@@ -126,7 +128,7 @@ impl<V: Cacheable> Cache<V> {
     {
         let mut load = Some(load);
         let lead = |flights: Load<V>| {
-            flights.spawn(move |_| {
+            flights.with_tags(&self.tags).spawn(move |_| {
                 let load = load.take();
                 Box::pin(async move { load_one(load).await.map_err(LoadError::failed) })
             })
@@ -164,7 +166,7 @@ impl<V: Cacheable> Cache<V> {
         E: Send + Sync + 'static,
     {
         let mut load = Some(load);
-        let lead = |flights: Load<V>| Box::pin(flights.run(move |_| load_one(load.take())));
+        let lead = |flights: Load<V>| Box::pin(flights.with_tags(&self.tags).run(move |_| load_one(load.take())));
         self.inner.observe("Cache::try_get_with", self.inner.get_one(key, LoaderTask::Caller, lead)).await
     }
 
@@ -200,7 +202,7 @@ impl<V: Cacheable> Cache<V> {
         let load = Arc::new(load);
         let lead = |flights: Load<V>, keys: Vec<K>| {
             let load = Arc::clone(&load);
-            flights.spawn(move |indexes| {
+            flights.with_tags(&self.tags).spawn(move |indexes| {
                 let keys = pick(&keys, indexes);
                 let load = Arc::clone(&load);
                 Box::pin(async move { load_many(keys, &*load).await.map_err(LoadError::failed) })
@@ -236,9 +238,29 @@ impl<V: Cacheable> Cache<V> {
         E: Send + Sync + 'static,
     {
         let load = &load;
-        let lead = |flights: Load<V>, keys: Vec<K>| flights.run(move |indexes| load_many(pick(&keys, indexes), load));
+        let lead = |flights: Load<V>, keys: Vec<K>| {
+            flights.with_tags(&self.tags).run(move |indexes| load_many(pick(&keys, indexes), load))
+        };
         let call = Box::pin(self.inner.get_many(keys.into_iter().collect(), LoaderTask::Caller, lead));
         self.inner.observe("Cache::try_get_many_with", call).await
+    }
+
+    /// The same cache, which adds these tags to all that it stores.
+    ///
+    /// Unlike [`Loaded::tags`], they are known before the load. So their invalidation lets another caller load at once,
+    /// instead of waiting for a value that will be refused.
+    ///
+    /// ```no_run
+    /// # async fn render() -> std::io::Result<String> { Ok(String::new()) }
+    /// # async fn example(pages: larder_client::Cache<String>) -> Result<(), larder_client::LoadError> {
+    /// let page = pages.with_tags(["catalog"]).get_or_load("front", render).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn with_tags<T: Into<String>>(&self, tags: impl IntoIterator<Item = T>) -> Self {
+        let tags = self.tags.iter().cloned().chain(tags.into_iter().map(Into::into)).collect();
+        Self { inner: Arc::clone(&self.inner), tags }
     }
 
     /// Returns the value of a key if it is cached. `None` also means that the cached result is "no value".
@@ -264,7 +286,7 @@ impl<V: Cacheable> Cache<V> {
     ///
     /// Any [`Error`]. In an outage or on a full node, the old value is then removed as by [`remove`](Cache::remove).
     pub async fn set(&self, key: impl CacheKey, value: impl Into<Loaded<V>>) -> Result<(), Error> {
-        let update = self.inner.set(self.inner.full_key(&key), value.into());
+        let update = self.inner.set(self.inner.full_key(&key), value.into().tags(self.tags.iter()));
         self.inner.observe_update("Cache::set", update).await
     }
 
@@ -372,7 +394,7 @@ impl<V: Cacheable> CacheInner<V> {
 
 impl<V> Clone for Cache<V> {
     fn clone(&self) -> Self {
-        Self { inner: Arc::clone(&self.inner) }
+        Self { inner: Arc::clone(&self.inner), tags: Arc::clone(&self.tags) }
     }
 }
 

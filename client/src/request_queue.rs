@@ -52,6 +52,8 @@ impl Frames {
 pub(crate) struct RequestQueue {
     state: Mutex<QueueState>,
     limits: QueueLimits,
+    /// When bytes last arrived, which may be a part of a long reply.
+    last_read_at: Mutex<Option<Instant>>,
 }
 
 #[derive(Debug)]
@@ -120,7 +122,7 @@ impl RequestQueue {
             next_deadline: None,
             is_closing: false,
         };
-        Self { state: Mutex::new(state), limits }
+        Self { state: Mutex::new(state), limits, last_read_at: Mutex::default() }
     }
 
     /// Sends `wire`, which encodes as many commands as there are `replies`. Other requests cannot come between them.
@@ -133,7 +135,16 @@ impl RequestQueue {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    #[cfg(feature = "cache")]
+    pub(crate) fn last_read_at(&self) -> Option<Instant> {
+        *self.last_read_at.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     // --- methods for the driver
+
+    pub(crate) fn note_read(&self, now: Instant) {
+        *self.last_read_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(now);
+    }
 
     /// Swaps the unsent requests into `out`, which must be empty. If there are none, the next request wakes `driver`.
     pub(crate) fn take(&self, out: &mut Vec<u8>, driver: &Waker) -> DriverWork {

@@ -160,8 +160,8 @@ impl<V: Cacheable> CacheBuilder<V> {
         self
     }
 
-    /// How long to wait for a node before it counts as down. The default is half a second. Updates of the cache wait
-    /// until the outage has lasted for the client's timeout.
+    /// How long a node may be silent before it counts as down. The default is half a second. A reply from a node that shows
+    /// signs of life may take the client's timeout. Updates of the cache wait until the outage has lasted that long.
     pub fn server_timeout(mut self, timeout: Duration) -> Self {
         self.server_timeout = timeout.min(TIME_MAX);
         self
@@ -257,6 +257,6 @@ impl<V: Cacheable> CacheBuilder<V> {
             }
             inner.server = Some(Arc::new(CacheServer::new(client, reader, self.server_timeout)));
         }
-        Ok(Cache { inner: Arc::new(inner) })
+        Ok(Cache { inner: Arc::new(inner), tags: Arc::default() })
     }
 }

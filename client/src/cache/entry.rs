@@ -1,7 +1,8 @@
 //! Values as a cache stores them.
 //!
 //! A key without a value holds the marker `absent_value`. A value that equals the marker, with any number of [`ESCAPE`]
-//! behind it, is stored with one more. All others are stored unchanged, so that other clients can read them.
+//! behind it, is stored with one more. So is a value that begins with [`TWO_ZEROS`]. All others are stored unchanged, so that
+//! other clients can read them. The adapters use the same format: see `docs/reference/adapters.md`.
 
 use super::builder::Settings;
 use super::{Cacheable, Loaded};
@@ -12,6 +13,9 @@ use crate::resp::{Bytes, Reply};
 use std::time::Duration;
 
 const ESCAPE: &[u8] = b"\0value";
+
+/// Without [`ESCAPE`] behind it, the adapters take the first of these for the escape byte of their earlier format.
+const TWO_ZEROS: &[u8] = b"\0\0";
 
 pub(super) const NOT_ONE_ARGUMENT: &str = "a cached value must be a single argument: wrap it in Json";
 
@@ -32,7 +36,7 @@ impl Settings {
                 command.check()?;
                 let bytes = command.words().nth(1).filter(|_| command.len() == 2);
                 let bytes = bytes.ok_or(Error::Unsendable(NOT_ONE_ARGUMENT))?;
-                ([bytes, if self.is_like_marker(bytes) { ESCAPE } else { b"" }].concat(), self.ttl, self.stale)
+                ([bytes, if self.needs_escape(bytes) { ESCAPE } else { b"" }].concat(), self.ttl, self.stale)
             }
         };
         let ttl = loaded.ttl.unwrap_or(ttl);
@@ -47,14 +51,15 @@ impl Settings {
         if *bytes == *self.absent_value {
             return Some(None);
         }
-        if self.is_like_marker(&bytes) {
+        if bytes.strip_suffix(ESCAPE).is_some_and(|value| self.needs_escape(value)) {
             bytes.truncate(bytes.len() - ESCAPE.len());
         }
         V::from_reply(Reply::Bulk(bytes)).ok().map(Some)
     }
 
-    fn is_like_marker(&self, bytes: &[u8]) -> bool {
-        bytes.strip_prefix(&*self.absent_value).is_some_and(|rest| rest.chunks(ESCAPE.len()).all(|part| part == ESCAPE))
+    fn needs_escape(&self, value: &[u8]) -> bool {
+        let is_escapes = |rest: &[u8]| rest.chunks(ESCAPE.len()).all(|part| part == ESCAPE);
+        value.starts_with(TWO_ZEROS) || value.strip_prefix(&*self.absent_value).is_some_and(is_escapes)
     }
 }
 

@@ -33,6 +33,8 @@ pub(super) struct LeaseTerms {
     /// For how long the lease is renewed.
     pub(super) time_max: Duration,
     pub(super) on_loss: LostLease,
+    /// The tags that the value will have. Their invalidation ends the lease.
+    pub(super) tags: Arc<[String]>,
 }
 
 /// When a lease could last not be renewed in time, and for how long. A loader that blocks its runtime needs longer leases,
@@ -87,11 +89,12 @@ impl CacheServer {
         let sent_at = Instant::now();
         self.client().dialer.spawn(Arc::clone(self).own_lease(key.clone(), terms, caller));
         let reply = io::race(reply, async { Ok(Err(self.breakers.wait_for_outage(key).await.cause)) });
-        io::with_deadline(sent_at + self.breakers.timeout, reply).await.and_then(Result::ok).unwrap_or_else(|| {
-            let error = Error::TimedOut { may_have_run: true };
+        let silent = async {
+            let error = self.silence.wait(&self.breakers.route(Some(key)).node, key, sent_at).await;
             self.breakers.open(key, sent_at, error.clone());
-            Err(error)
-        })
+            Ok(Err(error))
+        };
+        io::race(reply, silent).await.unwrap_or(Err(Error::TimedOut { may_have_run: true }))
     }
 
     pub(super) async fn is_held(&self, key: &Bytes, lease: &Lease) -> bool {
@@ -112,7 +115,7 @@ impl CacheServer {
         terms: LeaseTerms,
         caller: oneshot::Sender<Result<LeaseReply, Error>>,
     ) {
-        let LeaseTerms { reason, keys, time_max, on_loss } = terms;
+        let LeaseTerms { reason, keys, time_max, on_loss, tags } = terms;
         let mode = if reason == LoadReason::Miss { "LEASE" } else { "REFRESH" };
         let time = (LEASE_TIME_PER_KEY * keys as u32).max(2 * self.last_stall.recent()).min(time_max).max(LEASE_TIME);
         let time_ms = millis(if self.health(&key).has(Feature::Renewals) { time } else { time_max });
@@ -123,6 +126,11 @@ impl CacheServer {
         drop(caller.send(reply));
         let Some(token) = token else { return };
         let granted_at = Instant::now();
+        if !tags.is_empty() {
+            // An older server refuses this, and checks the tags of the fill.
+            let renewal = cmd("CACHE.RENEW").key(&key).arg((token, time_ms, "TAGS", tags.len(), &*tags));
+            let _ = self.run_in_background(renewal).await;
+        }
         loop {
             let since = Instant::now();
             let end = io::with_deadline(since + time / RENEWALS_PER_LEASE_TIME, &mut end).await;

@@ -55,11 +55,17 @@ pub(super) struct Load<V> {
     pub(super) flights: Vec<Flight<V>>,
     pub(super) reason: LoadReason,
     pub(super) asked_at: Instant,
+    /// The tags of all its values, beside those that the loader names.
+    pub(super) tags: Arc<[String]>,
     /// Keeps other hits from starting the same refresh.
     pub(super) _refresh: Option<Flight<()>>,
 }
 
 impl<V: Cacheable> Load<V> {
+    pub(super) fn with_tags(self, tags: &Arc<[String]>) -> Self {
+        Self { tags: Arc::clone(tags), ..self }
+    }
+
     /// Like [`Load::run`], but in the background and with a timeout. The load continues if the caller gives up.
     pub(super) fn spawn(self, mut loader: impl FnMut(Vec<usize>) -> Loading<V> + Send + 'static) -> Ready<()> {
         let runtime = self.cache.runtime.clone();
@@ -132,6 +138,7 @@ impl<V: Cacheable> Load<V> {
                 keys: self.flights.len(),
                 time_max: cache.settings.timeout,
                 on_loss: flight.lost_lease.clone(),
+                tags: Arc::clone(&self.tags),
             };
             let step = match server.request_lease(&flight.key, terms).await {
                 Ok(LeaseReply::Hit(bytes)) => serve(bytes, false),
@@ -213,6 +220,7 @@ impl<V: Cacheable> Load<V> {
     async fn finish(&self, index: usize, destination: Destination, loaded: Loaded<V>, started: Instant) {
         let flight = &self.flights[index];
         let sent_at = Instant::now();
+        let loaded = loaded.tags(self.tags.iter());
         let stored = self.store(flight, destination, self.cache.settings.encode(&loaded)).await;
         match &stored {
             Err(error) if error.code() == Some("NOLEASE") => _ = self.cache.counters.refused.fetch_add(1, Relaxed),

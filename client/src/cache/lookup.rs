@@ -59,6 +59,7 @@ impl<V: Cacheable> CacheInner<V> {
                     flights: vec![flight],
                     reason: LoadReason::Refresh,
                     asked_at,
+                    tags: Arc::default(),
                     _refresh,
                 })
                 .await;
@@ -129,11 +130,15 @@ impl<V: Cacheable> CacheInner<V> {
             }
             if !led.is_empty() {
                 let (indexes, flights) = led.into_iter().unzip();
-                lead(
-                    Load { cache: Arc::clone(self), flights, reason: LoadReason::Miss, asked_at, _refresh: None },
-                    indexes,
-                )
-                .await;
+                let load = Load {
+                    cache: Arc::clone(self),
+                    flights,
+                    reason: LoadReason::Miss,
+                    asked_at,
+                    tags: Arc::default(),
+                    _refresh: None,
+                };
+                lead(load, indexes).await;
             }
             for (index, waiter, is_leader) in waiters {
                 let result = match waiter.overdue_at.filter(|_| may_leave && !is_leader) {

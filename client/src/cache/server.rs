@@ -4,6 +4,7 @@ use super::breaker::{Breakers, is_outage};
 use super::lease::LastStall;
 use super::near::Source;
 use super::removals::PendingRemovals;
+use super::silence::SilenceDetector;
 use super::sync_connections::SyncConnections;
 use crate::client::{Client, check_reply, is_error_reply};
 use crate::client_inner::{ClientInner, EncodedRequest};
@@ -20,6 +21,7 @@ use std::time::{Duration, Instant};
 
 pub(super) struct CacheServer {
     pub(super) breakers: Breakers,
+    pub(super) silence: SilenceDetector,
     pub(super) pending_removals: PendingRemovals,
     pub(super) sync_connections: SyncConnections,
     /// Where commands for all shards go. They may wait for one that is down, and would delay the replies behind them.
@@ -40,6 +42,7 @@ impl CacheServer {
     /// `reader` differs from `client` with a near cache, whose invalidations come over the connections that read the keys.
     pub(super) fn new(client: Client, reader: Client, timeout: Duration) -> Self {
         Self {
+            silence: SilenceDetector::new(Arc::clone(&reader.inner), timeout),
             breakers: Breakers::new(reader.inner, timeout),
             pending_removals: PendingRemovals::default(),
             sync_connections: SyncConnections::new(client),
@@ -80,17 +83,21 @@ impl CacheServer {
         async { task.await.unwrap_or(Err(Error::TimedOut { may_have_run: true })) }
     }
 
-    /// Runs commands that the caller can do without: briefly, and not at all during an outage.
+    /// Runs commands that the caller can do without: only while their node shows signs of life.
     pub(super) async fn try_run<const N: usize>(&self, commands: [Cmd; N]) -> Result<Replies<N>, Error> {
         commands[0].first_key().map_or(Ok(()), |key| self.check(key))?;
-        self.run_until(commands, Instant::now() + self.breakers.timeout, false).await
+        self.run_until(commands, self.deadline(), false).await
     }
 
     /// Runs a command that nobody waits for, whatever the breaker says.
     pub(super) async fn run_in_background(&self, command: Cmd) -> Result<Reply, Error> {
-        let timeout = self.client().dialer.options.timeout.max(self.breakers.timeout);
-        let [reply] = self.run_until([command], Instant::now() + timeout, true).await?.replies;
+        let [reply] = self.run_until([command], self.deadline(), true).await?.replies;
         Ok(reply)
+    }
+
+    /// The limit for a request that begins now, however lively its node is.
+    fn deadline(&self) -> Instant {
+        Instant::now() + self.client().dialer.options.timeout.max(self.breakers.timeout)
     }
 
     /// Runs a command that has no fallback. The client's timeout counts from the start of an outage, so updates outlast a
@@ -143,7 +150,13 @@ impl CacheServer {
         let route = self.breakers.route(key);
         let sent_at = Instant::now();
         let mut source = Some(Source::of(Arc::clone(&route.health)));
-        let frames = match self.client().attempt(&route.node, request).await {
+        let silent = async {
+            match key.filter(|_| !awaits_reconnect) {
+                Some(key) => Err(self.silence.wait(&route.node, key, sent_at).await),
+                None => std::future::pending().await,
+            }
+        };
+        let frames = match io::race(self.client().attempt(&route.node, request), silent).await {
             Ok(Frames::Many(frames)) if !frames.iter().any(is_error_reply) => Ok(Frames::Many(frames)),
             Ok(Frames::One(frame)) if !is_error_reply(&frame) => Ok(Frames::One(frame)),
             Err(error @ Error::Unreachable { .. }) if !awaits_reconnect => Err(error),
@@ -154,6 +167,9 @@ impl CacheServer {
             }
             first => {
                 source = None;
+                // A node that keeps asking for retries is not silent, and of no use either.
+                let limit = if awaits_reconnect { deadline } else { Instant::now() + self.breakers.timeout };
+                let request = EncodedRequest { deadline: deadline.min(limit), ..request };
                 let given_up = async {
                     match key.filter(|_| !awaits_reconnect) {
                         Some(key) => Err(self.breakers.wait_for_outage(key).await.cause),
@@ -167,12 +183,20 @@ impl CacheServer {
         if let (Err(error), Some(key)) = (&replies, key)
             && is_outage(error)
             && Arc::ptr_eq(&route.health, &self.health(key))
+            && !self.is_only_slow(&route.node, error, deadline)
             // One lost connection is no outage.
             && (request.is_repeatable || !matches!(error, Error::Closed { may_have_run: true, .. }))
         {
             self.breakers.open(key, sent_at, error.clone());
         }
         Ok(Replies { replies: replies?, source })
+    }
+
+    /// Whether a request has used up the client's timeout while its node was still sending.
+    fn is_only_slow(&self, node: &NodeConnections, error: &Error, deadline: Instant) -> bool {
+        matches!(error, Error::TimedOut { .. })
+            && Instant::now() >= deadline
+            && node.queue().last_read_at().is_some_and(|read_at| read_at.elapsed() < self.breakers.timeout)
     }
 
     /// Sends a repeatable request to a node that is up, which passes it on to all shards.

@@ -88,6 +88,7 @@ impl Driver<'_> {
             Err(error) => return Poll::Ready(Err(lost(&error.to_string()))),
         }
         self.last_read_at = Instant::now();
+        self.queue.note_read(self.last_read_at);
         let split = self.split();
         // Replies before the invalid bytes are valid.
         if !self.queue.deliver(&mut self.frames, &mut self.wakers) {
