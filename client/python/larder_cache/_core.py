@@ -11,21 +11,25 @@ import json
 import logging
 import math
 import os
-import random
 import threading
 import weakref
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import KW_ONLY, dataclass, field
 from time import monotonic
-from typing import Any, ClassVar, Generic, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, ClassVar, Generic
 
 from redis.exceptions import NoPermissionError, ReadOnlyError, RedisError, ResponseError
 
+from ._requests import Reply, Request, Serializer, checked_ttl, encode_tags
 from ._runtime import Command, Runtime, Signal, T, Tasks, Threads, Work
-from ._server import PROBE_INTERVAL, Server, Unavailable, fields, identity_of
+from ._server import PROBE_INTERVAL, Server, Unavailable, identity_of
+from ._values import ABSENT, escape, unescape
+
+if TYPE_CHECKING:
+    from ._local import LocalCopies
 
 log = logging.getLogger("larder_cache")
 
@@ -33,8 +37,7 @@ LEASE_MS = 2000
 RENEW_INTERVAL = 0.5
 DELETE_WAIT = 5
 PENDING_MAX = 10_000
-# An encoded value that begins with a zero byte gets a second one, so none is equal to this.
-ABSENT = b"\0absent"
+SERVED = (b"hit", b"stale", b"negative")
 UNUSABLE: Any = object()
 
 # Orders events in the process. Two readings of a clock may be equal.
@@ -43,32 +46,6 @@ tick = itertools.count(1).__next__
 
 class Unsupported(RedisError):
     """The server has no tags: it is not Larder."""
-
-
-class Serializer(Protocol):
-    """Converts values, as the modules `json` and `pickle` do."""
-
-    def dumps(self, value: Any, /) -> bytes | str: ...
-    def loads(self, data: bytes, /) -> Any: ...
-
-
-class Request(NamedTuple):
-    cache: "Settings[Any]"
-    key: bytes
-    loader: Callable[[], Any]
-    ttl: float
-    jitter: float
-    tags: tuple[bytes, ...]
-
-
-class Reply(NamedTuple):
-    """The status is that of CACHE.GET, `plain` for a miss on Redis, or `down`."""
-
-    status: bytes
-    data: bytes | None = None
-    token: int = 0
-    # For how many more milliseconds the value may be served, or -1 without a limit.
-    served_ms: int = -1
 
 
 @dataclass(eq=False)
@@ -91,10 +68,8 @@ class Flight:
 loading: ContextVar[tuple[Flight, ...]] = ContextVar("larder_cache.loading", default=())
 
 
-def encode_tags(tags: Iterable[str]) -> tuple[bytes, ...]:
-    if isinstance(tags, str):
-        raise TypeError("tags must be a list of strings, not one string")
-    return tuple(map(str.encode, tags))
+def poll_interval(waited: float) -> float:
+    return min(max(waited / 10, 0.002), 0.05)
 
 
 def is_refused(error: RedisError) -> bool:
@@ -117,6 +92,8 @@ class Settings(Generic[T]):
     wait_max: float = 10
     load_max: float = 60
     on_error: Callable[[Exception], object] | None = None
+    local_bytes: int = 0
+    local_age: float = 1
 
     _runtime: ClassVar[type[Runtime]] = Threads
     # After waiting for this many failed loads, a caller runs its own loader rather than queue up again.
@@ -133,6 +110,9 @@ class Settings(Generic[T]):
             raise ValueError("jitter must be at least 0 and less than 1")
         if not (0 < self.server_timeout <= 86_400 and 0 < self.load_max <= 86_400):
             raise ValueError("server_timeout and load_max must be positive, and at most a day")
+        if not (self.local_bytes >= 0 and 0 < self.local_age <= 86_400):
+            raise ValueError("local_bytes must be 0 or more, and local_age positive and at most a day")
+        self._counts: Counter[str] = Counter()
         self._joined = Core(self)
 
     @property
@@ -143,21 +123,18 @@ class Settings(Generic[T]):
             core = self._joined = Core(self).join(self, loop)
         return core
 
-    def _request(self, key: str, loader: Callable[[], object], ttl: float | None, tags: Iterable[str]) -> Request:
-        ttl = self.ttl if ttl is None else ttl
-        if not ttl >= 0:
-            raise ValueError("ttl must be 0 or more seconds")
+    def _request(self, key: str, loader: object, ttl: float | None, tags: Iterable[str]) -> Request:
+        ttl = self.ttl if ttl is None else checked_ttl(ttl)
         return Request(self, (self.prefix + key).encode(), loader, ttl, self.jitter, encode_tags(tags))
 
     def _encode(self, value: Any) -> bytes:
         if value is None:
             return ABSENT
         data = self.serializer.dumps(value)
-        data = data.encode() if isinstance(data, str) else data
-        return b"\0" + data if data.startswith(b"\0") else data
+        return escape(data.encode() if isinstance(data, str) else data)
 
     def _decode(self, data: bytes) -> Any:
-        return None if data == ABSENT else self.serializer.loads(data.removeprefix(b"\0"))
+        return None if data == ABSENT else self.serializer.loads(unescape(data))
 
 
 class Core:
@@ -215,6 +192,8 @@ class Core:
         self.flights: dict[bytes, list[Flight]] = {}
         self.leases: dict[tuple[bytes, int], tuple[Flight, float]] = {}
         self.jobs: set[object] = set()
+        # By prefix, size and age.
+        self.copies: dict[tuple[str, int, float], LocalCopies] = {}
 
     def report(self, error: Exception, cache: Settings[Any] | None = None) -> None:
         """Reports to one cache, or to all."""
@@ -237,6 +216,66 @@ class Core:
             self.report(error, cache)
             return UNUSABLE
 
+    def count(self, cache: Settings[Any], name: str, count: int = 1) -> None:
+        with self.lock:
+            cache._counts[name] += count
+
+    def count_lookup(self, cache: Settings[Any], reply: Reply) -> None:
+        self.count(cache, "hits" if reply.status in (b"hit", b"negative") else "misses")
+        if reply.status in (b"stale", b"down"):
+            self.count(cache, "stale" if reply.status == b"stale" else "server_errors")
+
+    def _copies_of(self, cache: Settings[Any]) -> "LocalCopies":
+        name = (cache.prefix, cache.local_bytes, cache.local_age)
+        if name not in self.copies:
+            from ._local import LocalCopies  # Other applications need not import cachetools.
+
+            self.copies.setdefault(name, LocalCopies(self.server, cache.prefix.encode(), *name[1:], self.report))
+        return self.copies[name]
+
+    def local_value(self, request: Request) -> Any:
+        cache = request.cache
+        data = self._copies_of(cache).get(request.key) if cache.local_bytes else None
+        if data is None or (value := self.usable(cache, data)) is UNUSABLE:
+            return UNUSABLE
+        self.count(cache, "local_hits")
+        return value
+
+    def begin_copy(self, request: Request) -> Any:
+        """Must precede the request whose reply goes to `keep_copy`."""
+        return self._copies_of(request.cache).begin(request.key) if request.cache.local_bytes else None
+
+    def keep_copy(self, request: Request, ticket: Any, reply: Reply) -> None:
+        if ticket and reply.status in (b"hit", b"negative"):
+            data = ABSENT if reply.data is None else reply.data
+            self._copies_of(request.cache).keep(request.key, ticket, data, reply.fresh_ms)
+
+    def _drop_copies(self, keys: tuple[bytes, ...] | None) -> None:
+        for copies in [*self.copies.values()]:
+            copies.drop(keys)
+
+    def is_bypassed(self, request: Request) -> bool:
+        return bool(self.server.outage(request.key)) or self.is_pending(request.key, request.tags)
+
+    async def _look_up(self, caller: Runtime, request: Request, mode: str | None) -> Reply:
+        if self.is_bypassed(request):
+            return Reply(b"down")
+        cache, key, *_ = request
+        ticket = self.begin_copy(request)
+        reply = await caller.shield(self.ask(cache, key, mode), lambda got: self.abandon(key, got.token))
+        self.keep_copy(request, ticket, reply)
+        return reply
+
+    async def peek(self, caller: Runtime, request: Request, default: Any) -> Any:
+        if (value := self.local_value(request)) is not UNUSABLE:
+            return value
+        reply = await self._look_up(caller, request, None)
+        if reply.token:  # A rule grants leases unasked.
+            await caller.shield(self.renew(request.key, reply.token, 0))
+        self.count_lookup(request.cache, Reply(b"miss") if reply.status == b"stale" else reply)
+        value = self.usable(request.cache, reply.data) if reply.status in (b"hit", b"negative") else UNUSABLE
+        return default if value is UNUSABLE else value
+
     async def get(
         self, caller: Runtime, request: Request, is_patient: Callable[[Reply], Work[bool]] | None = None
     ) -> Any:
@@ -245,23 +284,26 @@ class Core:
         A caller that loads after this call passes `is_patient`, which sees each reply and says whether to wait.
         Where the loader would run, that caller gets the `Reply`, and must pass any lease in it to `hold`.
         """
+        if (value := self.local_value(request)) is not UNUSABLE:
+            return value
         cache, key, *_ = request
         began = tick()
         since = monotonic()
         mode = "LEASE"
         failures = 0
+        is_counted = False
         own: Flight | None = None
         # Noted before the request, since the flight may end while the miss is on its way.
-        other = self._newest(cache, key)
+        other = self.newest(cache, key)
         try:
             while True:
                 asked = tick()
-                if self.server.outage(key) or self.is_pending(key, request.tags):
-                    reply = Reply(b"down")
-                else:
-                    reply = await caller.shield(self.ask(cache, key, mode), lambda got: self._abandon(key, got.token))
+                reply = await self._look_up(caller, request, mode)
+                if not is_counted:
+                    self.count_lookup(cache, reply)
+                    is_counted = True
                 wants_to_wait = is_patient is None or await is_patient(reply)
-                if reply.status in (b"hit", b"stale", b"negative"):
+                if reply.status in SERVED:
                     if (value := self.usable(cache, reply.data)) is not UNUSABLE:
                         if own:
                             own.data = reply.data
@@ -273,39 +315,48 @@ class Core:
                     reply = Reply(b"plain" if self.server.plain_until else b"wait", reply.data)
                     mode = "LEASE"
 
-                waited = monotonic() - since
                 with self.lock:
                     if not (other and other.done.done()):
-                        other = self._newest(cache, key)
-                    may_wait = (
-                        reply.status in (b"wait", b"plain", b"down")
-                        and wants_to_wait
-                        and request.ttl > 0
-                        and waited < cache.wait_max
-                        and failures < cache._failures_max
-                        and not self._would_deadlock(caller, key, own)
-                    )
+                        other = self.newest(cache, key)
+                    wants_to_wait = wants_to_wait and failures < cache._failures_max
+                    may_wait = wants_to_wait and self.may_wait(caller, request, reply, since, own)
                     if not own and not (may_wait and other):
-                        own = Flight(request)
-                        self.flights.setdefault(key, []).append(own)
+                        own = self.begin_flight(request)
                 if own:
                     if not may_wait or reply.status != b"wait":
                         return reply if is_patient else await self._load(caller, request, reply, own)
-                    await caller.sleep(min(max(waited / 10, 0.002), 0.05))
+                    await caller.sleep(poll_interval(monotonic() - since))
                 elif other:
-                    data = await self._follow(caller, other, reply, began, since + cache.wait_max)
+                    data = await self.follow(caller, other, reply, began, since + cache.wait_max)
                     if data is not None and (value := self.usable(cache, data)) is not UNUSABLE:
                         return value
                     failures += other.has_failed
                     other = None
         finally:
             if own:
-                with self.lock:
-                    if rest := [flight for flight in self.flights.pop(key, ()) if flight is not own]:
-                        self.flights[key] = rest
-                own.done.set_result(None)
+                self.end_flight(own)
 
-    async def _follow(self, caller: Runtime, flight: Flight, reply: Reply, began: int, deadline: float) -> bytes | None:
+    def may_wait(self, caller: Runtime, request: Request, reply: Reply, since: float, own: Flight | None) -> bool:
+        return (
+            reply.status in (b"wait", b"plain", b"down")
+            and request.ttl > 0
+            and monotonic() - since < request.cache.wait_max
+            and not self._would_deadlock(caller, request.key, own)
+        )
+
+    def begin_flight(self, request: Request) -> Flight:
+        flight = Flight(request)
+        self.flights.setdefault(request.key, []).append(flight)
+        return flight
+
+    def end_flight(self, flight: Flight) -> None:
+        key = flight.request.key
+        with self.lock:
+            if rest := [each for each in self.flights.pop(key, ()) if each is not flight]:
+                self.flights[key] = rest
+        flight.done.set_result(None)
+
+    async def follow(self, caller: Runtime, flight: Flight, reply: Reply, began: int, deadline: float) -> bytes | None:
         """Waits for a flight while it may yet have a result for this caller, and returns that."""
         while True:
             is_done = flight.done.done()
@@ -315,7 +366,7 @@ class Core:
                 return flight.data if is_done and may_take else None
             await caller.wait(flight.done, min(RENEW_INTERVAL / 2, deadline - monotonic()))
 
-    def _newest(self, cache: Settings[Any], key: bytes) -> Flight | None:
+    def newest(self, cache: Settings[Any], key: bytes) -> Flight | None:
         current = (each for each in self.flights.get(key, ())[::-1] if not (each.is_overtaken or each.has_lost_lease))
         return next((each for each in current if monotonic() - each.since < cache.wait_max), None)
 
@@ -324,16 +375,26 @@ class Core:
         others = (each for each in self.flights.get(key, ()) if each is not own)
         return any(each in loading.get() or (caller.blocks and each.thread == threading.get_ident()) for each in others)
 
-    async def ask(self, cache: Settings[Any], key: bytes, mode: str) -> Reply:
+    def lease_ms(self, cache: Settings[Any]) -> int:
+        return LEASE_MS if self.may_renew else math.ceil(cache.load_max * 1000)
+
+    async def ask_to_replace(self, request: Request, undecodable: Reply) -> Reply:
+        if self.server.plain_until:
+            return Reply(b"plain", undecodable.data)
+        reply = await self.ask(request.cache, request.key, "REFRESH")
+        return Reply(b"wait") if reply.status in SERVED else reply
+
+    async def ask(self, cache: Settings[Any], key: bytes, mode: str | None) -> Reply:
+        """The mode is LEASE or REFRESH, or None to request no lease."""
         server = self.server
-        lease_ms = LEASE_MS if self.may_renew else math.ceil(cache.load_max * 1000)
         with suppress(Unavailable):
             if monotonic() < server.plain_until:
                 data = await server.call("GET", key)
                 if data is not None or server.plain_until:
-                    return Reply(b"plain" if data is None else b"hit", data)
+                    return Reply.of_get(data)
             try:
-                reply = fields(await server.call("CACHE.GET", key, mode, lease_ms))
+                lease = (mode, self.lease_ms(cache)) if mode else ()
+                reply = Reply.of_cache_get(await server.call("CACHE.GET", key, *lease))
             except ResponseError as error:
                 if not is_refused(error):
                     raise
@@ -342,11 +403,11 @@ class Core:
                     log.warning("CACHE.GET is unknown or forbidden: there are no leases, stale values or tags")
                 self.refusal = type(error)
                 server.plain_until = monotonic() + 2
-                return Reply(b"plain" if data is None else b"hit", data)
+                return Reply.of_get(data)
             server.plain_until = 0
-            if reply[b"status"] == b"miss":
+            if reply.status == b"miss" and mode:
                 await server.check_role()
-            return Reply(reply[b"status"], reply[b"value"], reply[b"token"], reply.get(b"stale-ttl", -1))
+            return reply
         return Reply(b"down")
 
     def hold(self, flight: Flight, token: int) -> None:
@@ -358,29 +419,44 @@ class Core:
         """Whether a lease is still valid, which proves that nobody has changed or invalidated its key."""
         return await self.renew(key, token, LEASE_MS)
 
+    async def begin_loads(self, caller: Runtime, loads: list[tuple[Flight, int]]) -> None:
+        """Holds the leases with these tokens, and tells the server their tags. An older server refuses that."""
+        commands = []
+        for flight, token in loads:
+            cache, key, *_ = flight.request
+            self.count(cache, "loads")
+            if token:
+                self.hold(flight, token)
+            if token and (tags := flight.request.tags) and self.may_renew:
+                commands.append(("CACHE.RENEW", key, token, LEASE_MS, "TAGS", len(tags), *tags))
+        if commands:
+            await caller.shield(self.server.call_many(commands))
+        for flight, _ in loads:
+            flight.valid_at = tick()
+
     async def _load(self, caller: Runtime, request: Request, reply: Reply, flight: Flight) -> Any:
         cache = request.cache
         lease = (request.key, reply.token)
         context = loading.set((*loading.get(), flight))
         try:
-            if reply.token:
-                self.hold(flight, reply.token)
-            flight.valid_at = tick()
-            data = cache._encode(await caller.resolve(request.loader()))
+            await self.begin_loads(caller, [(flight, reply.token)])
+            request, data = request.with_result(await caller.resolve(request.loader()))
             value = cache._decode(data)
         except Exception as error:
             flight.has_failed = True
-            stale = await caller.shield(self._release("CACHE.FAIL", *lease, "GET")) if reply.token else None
+            self.count(cache, "failures")
+            stale = await caller.shield(self.release("CACHE.FAIL", *lease, "GET")) if reply.token else None
             if isinstance(error, cache._answers) or (cache._returns_winner and reply.data is None):
                 if stale is not None and stale == reply.data:
-                    await caller.shield(self._release("DEL", request.key))
+                    await caller.shield(self.release("DEL", request.key))
                 raise
             if stale is None or (value := self.usable(cache, stale)) is UNUSABLE:
                 raise
+            self.count(cache, "stale")
             self.report(error, cache)
             return value
         except BaseException:
-            self._abandon(*lease)
+            self.abandon(*lease)
             raise
         finally:
             self.leases.pop(lease, None)
@@ -395,27 +471,17 @@ class Core:
     async def store(self, request: Request, reply: Reply, flight: Flight, data: bytes) -> Any:
         """Stores a loaded value. If a write came first and `returns_winner` is set, returns the written value."""
         cache, key, *_ = request
-        ttl = min(request.ttl, cache.negative_ttl) if data == ABSENT else request.ttl
-        if ttl == 0:
+        if request.ttl_of(data) == 0:
             if reply.token and await self.renew(key, reply.token, 0) and reply.data is not None:
-                await self._release("DEL", key)  # The stale value is now known to be outdated.
+                await self.release("DEL", key)  # The stale value is now known to be outdated.
             return None
-        ttl *= 1 - request.jitter * random.random()
-        options: Command = () if ttl == math.inf else ("PX", math.ceil(ttl * 1000))
         try:
             if not reply.token:
-                if request.tags and self.refusal is NoPermissionError:  # Other users' invalidations would miss it.
-                    raise NoPermissionError("a value with tags is not stored without the CACHE commands")
-                return await self._set(key, flight, data, *options, *(["NX"] if reply.data is None else []))
-            if options and data == ABSENT:
-                options += ("NEGATIVE",)
-            elif options and cache.stale:
-                options += ("STALE", math.ceil(cache.stale * 1000))
-            if request.tags:
-                options += ("TAGS", len(request.tags), *request.tags)
+                self._check_tags(request)
+                return await self._set(request, flight, data, *request.expiry(data), *reply.set_condition)
             if not self.is_pending(key, request.tags):
                 asked = tick()
-                await self.server.call("CACHE.FILL", key, reply.token, data, *options)
+                await self.server.call("CACHE.FILL", key, reply.token, data, *request.options(data))
                 flight.valid_at = asked
                 return None
         except Unavailable:
@@ -423,21 +489,32 @@ class Core:
         except RedisError as error:
             if str(error).startswith("NOLEASE"):
                 flight.has_lost_lease = True
-                return await self._release("CACHE.FAIL", key, reply.token, "GET") if cache._returns_winner else None
+                self.count(cache, "refused")
+                return await self.release("CACHE.FAIL", key, reply.token, "GET") if cache._returns_winner else None
             if reply.token and is_refused(error):
                 self.may_fill = False
             self.report(error, cache)
         if reply.token:
             asked = tick()
             # A lease that is still held proves that nobody has deleted the key. It says nothing about tags.
-            if await self._release("CACHE.FAIL", key, reply.token) and not (request.tags or flight.is_overtaken):
+            if await self.release("CACHE.FAIL", key, reply.token) and not (request.tags or flight.is_overtaken):
                 flight.valid_at = asked
         return None
 
-    async def _set(self, key: bytes, flight: Flight, *arguments: Any) -> Any:
+    def _check_tags(self, request: Request) -> None:
+        if request.tags and self.refusal is NoPermissionError:  # Other users' invalidations would miss it.
+            raise NoPermissionError("a value with tags is not stored without the CACHE commands")
+
+    def may_set(self, request: Request, flight: Flight) -> bool:
+        """Whether a load may be stored with SET. The caller holds the lock until it has created `flight.stored`."""
+        has_lost_tags = request.tags and self.refusal is NoPermissionError
+        return bool(self.server.plain_until) and not flight.is_overtaken and not has_lost_tags
+
+    async def _set(self, request: Request, flight: Flight, *arguments: Any) -> Any:
+        key = request.key
         with self.lock:
             flight.stored = Signal()
-            may_store = self.server.plain_until and not flight.is_overtaken
+            may_store = self.may_set(request, flight)
         try:
             if may_store and await self.server.call("SET", key, *arguments):
                 return None
@@ -445,7 +522,7 @@ class Core:
         finally:
             flight.stored.set_result(None)
 
-    async def _release(self, *command: Any) -> Any:
+    async def release(self, *command: Any) -> Any:
         try:
             return await self.server.call(*command)
         except Unavailable:
@@ -454,7 +531,7 @@ class Core:
             self.report(error)
         return None
 
-    def _abandon(self, key: bytes, token: int) -> None:
+    def abandon(self, key: bytes, token: int) -> None:
         if token:
             self.runtime.spawn(self.renew(key, token, 0))
 
@@ -469,18 +546,27 @@ class Core:
                 self.may_renew = False
                 self.leases.pop((key, token), None)
                 self.report(error)
-            return ms == 0 and bool(await self._release("CACHE.FAIL", key, token))
+            return ms == 0 and bool(await self.release("CACHE.FAIL", key, token))
 
     async def _renew_all(self) -> None:
         await self.runtime.sleep(RENEW_INTERVAL)
+        due: dict[object, list[tuple[bytes, int]]] = {}
         for lease, (flight, since) in self.leases.copy().items():
             if monotonic() - since > flight.request.cache.load_max:
                 flight.has_lost_lease = True
                 self.leases.pop(lease, None)
-                self._abandon(*lease)
+                self.abandon(*lease)
                 self.report(TimeoutError("a loader has exceeded load_max, so nothing is stored"), flight.request.cache)
             elif monotonic() - since > RENEW_INTERVAL / 2:
-                self.runtime.spawn(self.renew(*lease, LEASE_MS))
+                due.setdefault(self.server.shard(lease[0]), []).append(lease)
+        for leases in due.values():
+            self.runtime.spawn(self._renew_many(leases))
+
+    async def _renew_many(self, leases: list[tuple[bytes, int]]) -> None:
+        outcomes = await self.server.call_many([("CACHE.RENEW", *lease, LEASE_MS) for lease in leases])
+        for lease, outcome in zip(leases, outcomes, strict=True):
+            if outcome != 1:
+                await self.renew(*lease, LEASE_MS)
 
     def _repeat(self, job: Callable[[], Work[None]], items: dict[Any, Any]) -> None:
         """Runs a job in the background for as long as it has items."""
@@ -508,6 +594,34 @@ class Core:
             if flight.stored:
                 await self.runtime.wait(flight.stored, DELETE_WAIT)
 
+    async def set(self, request: Request, data: bytes) -> bool:
+        key = request.key
+        await self.overtake([key])
+        self._drop_copies((key,))
+        try:
+            if request.ttl_of(data) > 0:
+                await self._write(request, data)
+                return True
+        except Unavailable:
+            pass
+        except ResponseError as error:
+            self.report(error, request.cache)
+        finally:
+            self._drop_copies((key,))
+        await self.delete(key)
+        return False
+
+    async def _write(self, request: Request, data: bytes) -> None:
+        deletion: list[Command] = [("DEL", request.key)]
+        try:
+            await self._confirm(("CACHE.SET", request.key, data, *request.options(data)), deletion)
+        except ResponseError as error:
+            if not is_refused(error):
+                raise
+            if request.tags and isinstance(error, NoPermissionError):
+                raise
+            await self._confirm(("SET", request.key, data, *request.expiry(data)), deletion)
+
     async def delete(self, *keys: bytes) -> bool:
         await self.overtake(keys)
         return bool(await self._remove("DEL", keys))
@@ -519,8 +633,8 @@ class Core:
         flights = itertools.chain(*self.flights.copy().values())
         await self.overtake(each.request.key for each in flights if {*tags} & {*each.request.tags})
         for lease, (flight, _) in self.leases.copy().items():
-            if {*tags} & {*flight.request.tags}:  # The server learns a load's tags only from its fill.
-                self._abandon(*lease)
+            if {*tags} & {*flight.request.tags}:  # An older server learns a load's tags only from its fill.
+                self.abandon(*lease)
         try:
             return await self._remove("CACHE.INVALIDATE", tags) if tags else 0
         except ResponseError as error:
@@ -529,6 +643,14 @@ class Core:
             raise
 
     async def _remove(self, name: str, targets: tuple[bytes, ...]) -> int:
+        keys = targets if name == "DEL" else None
+        self._drop_copies(keys)
+        try:
+            return await self._retry(name, targets)
+        finally:
+            self._drop_copies(keys)  # The old value may have been read again in the meantime.
+
+    async def _retry(self, name: str, targets: tuple[bytes, ...]) -> int:
         since = monotonic()
         while True:
             try:

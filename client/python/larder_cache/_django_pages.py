@@ -13,10 +13,11 @@ from typing import Any
 
 from django.core.cache.backends.base import BaseCache
 
-from ._core import UNUSABLE, Core, Reply, Request, Settings
+from ._core import UNUSABLE, Core, Settings
 from ._django_keys import RenderKey, parse
 from ._django_requests import RequestState, Subject, current_request
 from ._render import Render, Write, spare_keys
+from ._requests import Reply, Request
 from ._runtime import run
 
 

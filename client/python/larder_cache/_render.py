@@ -20,7 +20,8 @@ from typing import Any, NamedTuple
 
 from redis.exceptions import RedisError
 
-from ._core import Core, Flight, Reply, Request
+from ._core import Core, Flight
+from ._requests import Reply, Request
 from ._runtime import THREADS
 from ._server import Unavailable
 

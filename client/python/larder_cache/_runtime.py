@@ -69,6 +69,10 @@ class Threads:
         connection._sock.settimeout(seconds)
         return work()
 
+    async def receive(self, connection: Any, seconds: float) -> Any:
+        """The next message of a subscriber, or None if none begins in time."""
+        return connection.read_response() if connection.can_read(seconds) else None
+
 
 class Tasks:
     blocks = False
@@ -108,6 +112,9 @@ class Tasks:
         except asyncio.CancelledError:
             task.add_done_callback(finish)
             raise
+
+    async def receive(self, connection: Any, seconds: float) -> Any:
+        return await connection.read_response(timeout=seconds, disconnect_on_error=False)
 
     async def limit(self, work: Callable[[], Work[T]], connection: Any, seconds: float) -> T:
         """Limits silence. It is counted in steps, so that a blocked event loop is not taken for a silent server."""

@@ -22,6 +22,7 @@ Address = tuple[str, int] | None
 
 CONNECTIONS_MAX = 32
 REDIRECTS_MAX = 5
+PIPELINE_MAX = 512
 PROBE_INTERVAL = 0.05
 # The server is silent during an upload, which gets up to 30 s more at this speed.
 UPLOAD_BYTES_PER_SECOND = 200_000
@@ -46,6 +47,10 @@ POOL_SETTINGS = ("retry", "health_", "maint", "oss_", "orig_", "connection_", "m
 
 class Unavailable(exceptions.ConnectionError):
     """The server is down, or has not confirmed a deletion or an invalidation."""
+
+
+class Pipeline(list[Command]):
+    """Commands that are sent together. Their result is a list of replies, among which are the errors."""
 
 
 def fields(reply: Any) -> dict[bytes, Any]:
@@ -119,9 +124,7 @@ class Server:
             raise Unavailable("the cache server is down")
         since = monotonic()
         if self.routes and (not self.owners or since > self.refresh_at):
-            discovery = self.refresh()
-            if not self.owners:
-                await self.runtime.wait(discovery, self.timeout)
+            await self._find_owners()
         shard = self.shard(key)
         try:
             return await self._route(shard, command, key)
@@ -132,6 +135,36 @@ class Server:
             if command[0] != "CACHE.INVALIDATE":
                 self.trip(shard, key, since, cause)
             raise Unavailable("the cache server is down") from cause
+
+    async def call_many(self, commands: list[Command]) -> list[Any]:
+        """Runs commands in one round trip for each node. Where the outcome is an exception, `call` may do better."""
+        if self.routes and (not self.owners or monotonic() > self.refresh_at):
+            await self._find_owners()
+        outcomes: list[Any] = [Unavailable("the cache server is down")] * len(commands)
+        by_shard: dict[Address, list[int]] = {}
+        for index, command in enumerate(commands):
+            by_shard.setdefault(self.shard(command[1]), []).append(index)
+        for shard, all_indexes in by_shard.items():
+            for start in range(0, len(all_indexes) if shard or not self.routes else 0, PIPELINE_MAX):
+                indexes = all_indexes[start : start + PIPELINE_MAX]
+                pipeline = Pipeline(commands[index] for index in indexes)
+                since = monotonic()
+                try:
+                    replies = await self._send(shard if self.routes else None, pipeline, pipeline[0][1])
+                except (exceptions.RedisError, OSError) as cause:
+                    if isinstance(cause, FAULTS) and not isinstance(
+                        cause, exceptions.AuthenticationError | Unavailable
+                    ):
+                        self.trip(shard, pipeline[0][1], since, cause)
+                    break
+                for index, reply in zip(indexes, replies, strict=True):
+                    outcomes[index] = reply
+        return outcomes
+
+    async def _find_owners(self) -> None:
+        discovery = self.refresh()
+        if not self.owners:
+            await self.runtime.wait(discovery, self.timeout)
 
     def trip(self, shard: Address, key: bytes, since: float, cause: Exception) -> None:
         if isinstance(cause, exceptions.ReadOnlyError) and not self.routes:
@@ -184,12 +217,12 @@ class Server:
                     # The server may have closed an idle connection. A SET is meant for Redis, not for its successor.
                     if commands[-1][0] == "SET":
                         raise
-            return await self._exchange(self._connection(address), commands, idle)
+            return await self._exchange(self.connection(address), commands, idle)
         finally:
             permits.release()
 
-    def _connection(self, address: Address, sentinel: Any = None) -> Any:
-        settings = settings_of(sentinel or self.template)
+    def connection(self, address: Address, sentinel: Any = None, **overrides: Any) -> Any:
+        settings = settings_of(sentinel or self.template) | overrides
         timeout = self.timeout if self.runtime.blocks else None
         settings.update(decode_responses=False, socket_timeout=timeout, socket_connect_timeout=timeout)
         if address:
@@ -200,18 +233,33 @@ class Server:
             settings["redis_connect_func"] = hook and (lambda connection: (connection.on_connect(), hook(connection)))
         return (sentinel.connection_class if sentinel else self.connection_class)(**settings)
 
-    async def _exchange(self, connection: Any, commands: list[Command], idle: list[Any] | None = None) -> Any:
-        """Returns the last reply. The connection then goes to `idle` if it is sound, and is closed otherwise."""
+    def talk(self, connection: Any, commands: list[Command]) -> Work[Any]:
+        """Returns the last reply, or those of a `Pipeline`."""
 
-        async def talk() -> Any:
+        async def together() -> list[Any]:
+            await self.runtime.resolve(connection.send_packed_command(connection.pack_commands(commands)))
+            replies = []
+            for _ in commands:
+                try:
+                    replies.append(await self.runtime.resolve(connection.read_response()))
+                except exceptions.ResponseError as error:
+                    replies.append(error)
+            return replies
+
+        async def in_turn() -> Any:
             for command in commands:
                 await self.runtime.resolve(connection.send_command(*command))
                 reply = await self.runtime.resolve(connection.read_response())
             return reply
 
-        upload = sum(len(part) for part in commands[-1] if isinstance(part, bytes)) / UPLOAD_BYTES_PER_SECOND
+        size = sum(len(part) for command in commands for part in command if isinstance(part, bytes))
+        seconds = self.timeout + min(size / UPLOAD_BYTES_PER_SECOND, 30)
+        return self.runtime.limit(together if isinstance(commands, Pipeline) else in_turn, connection, seconds)
+
+    async def _exchange(self, connection: Any, commands: list[Command], idle: list[Any] | None = None) -> Any:
+        """Talks. The connection then goes to `idle` if it is sound, and is closed otherwise."""
         try:
-            return await self.runtime.limit(talk, connection, self.timeout + min(upload, 30))
+            return await self.talk(connection, commands)
         except BaseException as error:
             # After READONLY, a new connection may reach the new primary.
             if isinstance(error, exceptions.ReadOnlyError) or not isinstance(error, exceptions.ResponseError):
@@ -223,11 +271,11 @@ class Server:
             raise
         finally:
             if idle is None or self.is_closed:
-                await self._disconnect(connection)
+                await self.close(connection)
             else:
                 idle.append(connection)
 
-    def _disconnect(self, connection: Any) -> Work[None]:
+    def close(self, connection: Any) -> Work[None]:
         return self.runtime.resolve(connection.disconnect(**({} if self.runtime.blocks else {"nowait": True})))
 
     async def _probe(self, shard: Address, key: bytes, since: float) -> None:
@@ -269,14 +317,14 @@ class Server:
 
     async def _ask_sentinel(self, pool: Any) -> None:
         command = ("SENTINEL", "MASTER", self.template.service_name)
-        state = fields(await self._exchange(self._connection(None, pool), [command]))
+        state = fields(await self._exchange(self.connection(None, pool), [command]))
         if b"_down" in state[b"flags"] or int(state[b"num-other-sentinels"]) < self.sentinel.min_other_sentinels:
             raise exceptions.ConnectionError("the sentinel knows no usable primary")
         host = getattr(self.sentinel, "_force_master_ip", None) or state[b"ip"].decode()
         self.owners = [(host, int(state[b"port"]))] * REDIS_CLUSTER_HASH_SLOTS
 
     async def _ask_node(self, seed: Address) -> None:
-        connection = self._connection(seed)  # Never reused: after CLUSTER SLOTS, a node stops forwarding.
+        connection = self.connection(seed)  # Never reused: after CLUSTER SLOTS, a node stops forwarding.
         ranges = await self._exchange(connection, [("CLUSTER", "SLOTS")])
         owners = list(self.owners) or [None] * REDIS_CLUSTER_HASH_SLOTS
         for first, last, *nodes in ranges:
@@ -290,4 +338,4 @@ class Server:
         for _, idle in list(self.pools.values()):
             with suppress(IndexError):
                 while True:
-                    await self._disconnect(idle.pop())
+                    await self.close(idle.pop())

@@ -21,10 +21,11 @@ from django.core.exceptions import BadRequest, ImproperlyConfigured, ObjectDoesN
 from django.http import Http404
 from redis.exceptions import AuthenticationError, ClusterCrossSlotError, NoPermissionError, ResponseError
 
-from ._core import PENDING_MAX, Core, Request, Settings, is_refused
+from ._core import PENDING_MAX, Core, Settings, is_refused
 from ._django_keys import PAGE_PREFIXES
 from ._django_options import MissOnError
 from ._django_pages import Pages
+from ._requests import Request
 from ._runtime import THREADS, T, Tasks, Work, run
 from ._server import CONNECTIONS_MAX, FAULTS, Unavailable, fields
 
@@ -115,6 +116,8 @@ class LarderCache(RedisCache):
         stock: Any = self._cache
         client = stock.get_client(write=True)
         settings = params.get("LARDER", {})
+        if "local_bytes" in settings or "local_age" in settings:
+            raise ImproperlyConfigured("LarderCache has no local copies, since it also keeps sessions and locks")
         try:
             self._settings = _DjangoSettings(client, "", math.inf, 0, serializer=stock._serializer, **settings)
         except (TypeError, ValueError) as error:

@@ -150,7 +150,7 @@ def with_cookie():
 def test_requests_do_not_queue_up_for_what_is_never_cached(node, site, herd, asgi, monkeypatch, is_shared):
     site(node)
     if not is_shared:
-        monkeypatch.setattr(_core.Core, "_newest", lambda *_: None)
+        monkeypatch.setattr(_core.Core, "newest", lambda *_: None)
     cases = [
         (wsgi, "/page", Http404(), 404),
         (asgi, "/page", ValueError(), 500),

@@ -1,0 +1,149 @@
+"""Copies of values in this process, which the server invalidates.
+
+Each primary has a connection on which it names the keys under the prefix that change. Without that connection, the
+node's keys get no copies. A copy also ends at a fixed age, counted from the request that fetched it. So the age is a
+bound whatever happens to the messages.
+
+A message may overtake the reply that it outdates. A read therefore leaves a ticket, which the message removes, and its
+reply becomes a copy only if the ticket is still there.
+"""
+
+import math
+import threading
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from time import monotonic
+from typing import Any
+
+from cachetools import LRUCache
+from redis import exceptions
+
+from ._server import Address, Server, fields
+
+# What an entry needs beside its key and value.
+OVERHEAD_BYTES = 400
+# After this part of its age, one reader fetches a copy again while the others still use it.
+REFETCH_SHARE = 0.75
+PING_INTERVAL = 1.0
+RECONNECT_INTERVAL = 0.5
+# A node whose keys have not been fetched for this long, or for the age of copies, loses its connection.
+IDLE_MIN = 60
+
+
+@dataclass(eq=False)
+class Copy:
+    """Without data, it is the ticket of a read."""
+
+    size: int
+    asked_at: float
+    data: bytes | None = None
+    until: float = 0
+    refetch_at: float = 0
+
+
+class LocalCopies:
+    def __init__(self, server: Server, prefix: bytes, size: int, age: float, report: Callable[[Exception], None]):
+        self.server = server
+        self.prefix = prefix
+        self.age = age
+        self.report = report
+        self.lock = threading.Lock()
+        self.entries: LRUCache[bytes, Copy] = LRUCache(size, lambda copy: copy.size)
+        # When each node's keys were last fetched, and the nodes that send invalidations.
+        self.fetched_at: dict[Address, float] = {}
+        self.tracked: set[Address] = set()
+
+    def get(self, key: bytes) -> bytes | None:
+        with self.lock:
+            copy = self.entries.get(key)
+            now = monotonic()
+            if copy is None or now >= copy.until:
+                return None
+            if now >= copy.refetch_at:
+                copy.refetch_at = math.inf
+                return None
+            return copy.data
+
+    def begin(self, key: bytes) -> tuple[Copy, float] | None:
+        """Must precede the request for a key. Returns its ticket and the time."""
+        address = self.server.shard(key) if self.server.routes else None
+        if self.server.routes and address is None:
+            return None
+        with self.lock:
+            now = monotonic()
+            if address not in self.fetched_at:
+                self.server.runtime.spawn(self._listen(address))
+            self.fetched_at[address] = now
+            if address not in self.tracked:
+                return None
+            ticket = self.entries.get(key) or self._insert(key, Copy(len(key) + OVERHEAD_BYTES, now))
+            return (ticket, now) if ticket else None
+
+    def keep(self, key: bytes, begun: tuple[Copy, float], data: bytes, fresh_ms: int) -> None:
+        ticket, asked_at = begun
+        until = asked_at + min(self.age, fresh_ms / 1000 if fresh_ms >= 0 else math.inf)
+        size = len(key) + len(data) + OVERHEAD_BYTES
+        with self.lock:
+            if self.entries.get(key) is ticket:
+                self._insert(key, Copy(size, asked_at, data, until, asked_at + self.age * REFETCH_SHARE))
+
+    def _insert(self, key: bytes, copy: Copy) -> Copy | None:
+        if copy.size > self.entries.maxsize:
+            self.entries.pop(key, None)
+            return None
+        self.entries[key] = copy
+        return copy
+
+    def drop(self, keys: Iterable[bytes] | None) -> None:
+        """None stands for all keys."""
+        with self.lock:
+            if keys is None:
+                self.entries = LRUCache(self.entries.maxsize, lambda copy: copy.size)
+            for key in keys or ():
+                self.entries.pop(key, None)
+
+    def _is_needed(self, address: Address) -> bool:
+        return not self.server.is_closed and monotonic() - self.fetched_at[address] < max(IDLE_MIN, self.age)
+
+    async def _listen(self, address: Address) -> None:
+        try:
+            while self._is_needed(address):
+                connection = self.server.connection(address, protocol=2)
+                try:
+                    await self._subscribe(connection)
+                    self.tracked.add(address)
+                    await self._receive(connection, address)
+                except (exceptions.ResponseError, exceptions.AuthenticationError) as error:
+                    self.report(type(error)(f"there are no local copies: {error}"))
+                    await self.server.runtime.sleep(10 * RECONNECT_INTERVAL)
+                except (exceptions.RedisError, OSError):
+                    pass  # The requests report an outage.
+                finally:
+                    if address in self.tracked:
+                        self.tracked.discard(address)
+                        self.drop(None)
+                    await self.server.close(connection)
+                await self.server.runtime.sleep(RECONNECT_INTERVAL)
+        finally:
+            with self.lock:
+                del self.fetched_at[address]
+
+    async def _subscribe(self, connection: Any) -> None:
+        hello = fields(await self.server.talk(connection, [("HELLO",)]))
+        if hello[b"mode"] == b"cluster" and not self.server.is_cluster:
+            raise exceptions.ResponseError("a cluster needs a RedisCluster, or the address of a forward-port")
+        tracking = ("CLIENT", "TRACKING", "ON", "REDIRECT", hello[b"id"], "BCAST", "PREFIX", self.prefix)
+        await self.server.talk(connection, [tracking, ("SUBSCRIBE", "__redis__:invalidate")])
+
+    async def _receive(self, connection: Any, address: Address) -> None:
+        runtime = self.server.runtime
+        is_pinged = False
+        while self._is_needed(address):
+            message = await runtime.receive(connection, PING_INTERVAL)
+            if message is None and is_pinged:
+                return
+            is_pinged = message is None
+            if message is None:
+                await runtime.resolve(connection.send_command("PING"))
+            elif message[0] == b"message":
+                self.drop(message[2])
