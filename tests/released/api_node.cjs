@@ -92,7 +92,7 @@ try {
   const options = { encoding: "utf8", stdio: ["ignore", "pipe", "inherit"] };
   const tarball = execFileSync("client/node/pack", [folder], options).trim();
   fs.writeFileSync(path.join(folder, "package.json"), '{ "private": true }');
-  execFileSync("npm", ["install", "--offline", "--no-audit", "--no-fund", "--loglevel=error", tarball], { ...options, cwd: folder });
+  execFileSync("npm", ["install", "--prefer-offline", "--no-audit", "--no-fund", "--loglevel=error", tarball], { ...options, cwd: folder });
   printEntryPoints(folder);
   printTypes(folder);
 } finally {

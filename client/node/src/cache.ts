@@ -6,23 +6,46 @@
 // Results are shared as text, which each call parses for itself.
 
 import { AsyncLocalStorage } from "node:async_hooks";
+import { Batcher } from "./batch";
 import { Broadcast } from "./broadcast";
 import { type Client, driverFor, ignore, within } from "./drivers";
-import type { Parsed } from "./json";
+import type { IfChanged, Parsed, Restored } from "./json";
 import { Lease, LEASE_MS } from "./lease";
+import { LocalCopies } from "./local";
 import { codeOf, isUnknownCommand, Node, type NodeContext, UnavailableError } from "./nodes";
-import { type CacheOptions, type Codec, DEFAULTS, type LoadOptions, validate, withDefaults } from "./options";
+import { type BulkOptions, type CacheOptions, type Codec, DEFAULTS, type LoadOptions, validate, withDefaults } from "./options";
 import { Removals } from "./removals";
+import { ABSENT, decode, encode, Loaded } from "./values";
 
-export { type CacheOptions, type Client, type Codec, type LoadOptions, type Parsed, UnavailableError };
+export { type BulkOptions, type CacheOptions, type Client, type Codec, Loaded, type LoadOptions, type Parsed, UnavailableError };
 
-/** A value that begins with `ESCAPE` is stored with a second one, so none equals `ABSENT`. */
-const ESCAPE = "\0";
-const ABSENT = `${ESCAPE}absent`;
+type Awaitable<T> = T | PromiseLike<T>;
+type Loader<T> = () => Awaitable<T | Loaded<T>>;
+type BulkLoader<Id, T> = (ids: Id[]) => Awaitable<ReadonlyMap<Id, T | Loaded<T>>>;
+
+/** Counts of keys. Each key of a call is a local hit, a hit or a miss. */
+export interface Stats {
+  localHits: number;
+  hits: number;
+  misses: number;
+  /** Expired values that were served during a load, or after it had failed. */
+  stale: number;
+  loads: number;
+  /** The loads that threw. */
+  failures: number;
+  /** The loads that were not stored because their key had changed. */
+  refused: number;
+  /** The misses for which the server was down, or bypassed. */
+  serverErrors: number;
+}
+
 const UNDECODABLE = Symbol();
 const POLL_MS_MIN = 2;
 const POLL_MS_MAX = 50;
 const REDIS_RECHECK_MS = 1000;
+
+/** An option of `CACHE.GET`, or `PEEK` for none. */
+type Mode = "LEASE" | "REFRESH" | "PEEK";
 
 interface Call extends Required<LoadOptions> {
   key: string;
@@ -30,10 +53,17 @@ interface Call extends Required<LoadOptions> {
   began: number;
 }
 
+/** A value as it is stored. */
+interface Entry extends Required<LoadOptions> {
+  text: string;
+}
+
 interface Lookup {
   /** A status of `CACHE.GET`, or `redis` for the reply to a plain `GET`, or `offline` if there is no usable reply. */
-  status: "hit" | "negative" | "stale" | "lease" | "wait" | "miss" | "redis" | "offline";
+  status: "hit" | "negative" | "stale" | "lease" | "wait" | "miss" | "redis" | "offline" | "local";
   text?: string | null;
+  /** For how long the value stays fresh, or -1. */
+  freshMs?: number;
   /** Removed by the call that takes it. */
   lease?: Lease;
   /** The load whose end has cut the wait short. */
@@ -41,7 +71,7 @@ interface Lookup {
 }
 
 /** `asOf` is the logical time up to which the result is known to be current. */
-type LoadResult = ({ text: string } | { error: unknown }) & { asOf: number };
+type LoadResult = (Entry | { error: unknown }) & { asOf: number };
 
 interface Load extends Pick<Call, "key" | "tags" | "began"> {
   /** The keys that its loader has asked for. */
@@ -56,8 +86,8 @@ interface Load extends Pick<Call, "key" | "tags" | "began"> {
   sharedUntil: number;
 }
 
-/** A cache on the application's own client. Create it once and share it. */
-export class Cache {
+/** A cache on the application's own client. Create it once and share it. `C` is the type of its codec. */
+export class Cache<C extends Codec = JSON> {
   readonly #options: Required<CacheOptions>;
   readonly #prefix: string;
   readonly #context: NodeContext;
@@ -71,10 +101,12 @@ export class Cache {
   /** The polls that are not yet sent, each with the start of its longest wait. */
   readonly #polls = new Map<string, { lookup: Promise<Lookup>; since: number; cancel: () => void }>();
   readonly #currentLoad = new AsyncLocalStorage<Load>();
+  readonly #copies?: LocalCopies;
+  readonly #stats: Stats = { localHits: 0, hits: 0, misses: 0, stale: 0, loads: 0, failures: 0, refused: 0, serverErrors: 0 };
   #clock = 0;
 
   /** The client need not be connected yet. Throws a `TypeError` for an unknown or invalid option. */
-  constructor(client: Client, options?: CacheOptions) {
+  constructor(client: Client, options?: CacheOptions & { codec?: C }) {
     const driver = driverFor(client);
     const closed = this.#closer.signal;
     this.#options = withDefaults(DEFAULTS, options);
@@ -88,17 +120,108 @@ export class Cache {
     }, closed);
     const onRecovery = () => void Promise.all([this.#deletions.repeat(), this.#invalidations.repeat()]);
     this.#context = { driver, closed, timeoutMs: this.#options.serverTimeoutMs, onOutage: this.#report.bind(this), onRecovery };
+    const { localBytes: bytes, localAgeMs: ageMs } = this.#options;
+    if (bytes > 0) this.#copies = new LocalCopies({ driver, prefix: this.#prefix, bytes, ageMs, closed, onError: this.#report.bind(this) });
   }
 
   /**
    * Returns the cached value, or loads and stores it. A loader's `null` or `undefined` means "does not exist", and is
    * returned as `null`. Rejects with errors of the loader or the codec, never with those of the server.
    */
-  async getOrLoad<T>(key: string, loader: () => T | PromiseLike<T>, options?: LoadOptions): Promise<NonNullable<T> | null> {
+  getOrLoad<T>(key: string, loader: Loader<T> & IfChanged<T, C>, options?: LoadOptions): Promise<NonNullable<Parsed<T>> | null>;
+  getOrLoad<T>(key: string, loader: Loader<T> | (() => T | PromiseLike<T>), options?: LoadOptions): Promise<NonNullable<T> | null>;
+  async getOrLoad(key: string, loader: () => unknown, options?: LoadOptions): Promise<unknown> {
+    const call = this.#call(key, loader, options);
+    return this.#finish(call, await this.#firstLookup(call));
+  }
+
+  /**
+   * Returns the values that exist, in the order of `ids`. The loader gets the ids that are not cached, and returns a `Map`
+   * of those that exist. It is called again only to refresh stale values, or if another caller's load has failed.
+   */
+  async getOrLoadMany<Id, T>(ids: Iterable<Id>, loader: BulkLoader<Id, T>, options?: BulkOptions<Id>): Promise<Map<Id, NonNullable<Restored<T, C>>>> {
+    if (typeof ids === "string") throw new TypeError("ids must be an array, not one string");
+    const { key: keyOf = String, ...rest } = options ?? {};
+    const batcher = new Batcher(loader);
+    const load = (id: Id) => {
+      // Records that this load waits for the one in which the loader runs.
+      if (batcher.leader !== undefined) this.#wouldDeadlock(this.#prefix + keyOf(batcher.leader));
+      return batcher.load(id);
+    };
+    const calls = [...new Set(ids)].map((id) => ({ id, ...this.#call(keyOf(id), () => load(id), rest) }));
+    if (new Set(calls.map(({ key }) => key)).size < calls.length) throw new TypeError("different ids must have different keys");
+    const asked = await Promise.all(calls.map(async (call) => ({ call, lookup: await this.#firstLookup(call) })));
+    const values = await Promise.all(asked.map(async ({ call, lookup }) => [call.id, await this.#finish(call, lookup)] as const));
+    return new Map(values.filter(([, value]) => value !== null)) as Map<Id, NonNullable<Restored<T, C>>>;
+  }
+
+  /** Returns the fresh value, `null` for a cached absence, or else `undefined`, also in an outage. It waits for no load. */
+  async get<T = unknown>(key: string): Promise<Restored<T, C> | null | undefined> {
+    const call = this.#call(key, ignore);
+    const lookup = this.#localLookup(call) ?? (await this.#lookUp(call, "PEEK"));
+    // A rule grants leases unasked.
+    lookup.lease?.release();
+    const isFresh = lookup.status !== "stale" && lookup.status !== "lease";
+    this.#count(isFresh ? lookup : { status: "miss" });
+    const value = isFresh ? this.#tryDecode(lookup.text) : UNDECODABLE;
+    return value === UNDECODABLE ? undefined : (value as Restored<T, C> | null);
+  }
+
+  /** Stores a value, and rejects the key's running loads. If it cannot, it is a `delete` and returns `false`. */
+  async set(key: string, value: unknown, options?: LoadOptions): Promise<boolean> {
+    const call = this.#call(key, ignore, options);
+    const entry = this.#entryOf(call, value);
+    const node = this.#nodeOf(call.key);
+    const plainSet = (error: unknown) => {
+      if (!isUnknownCommand(error)) throw error;
+      return node.send(["SET", call.key, entry.text, "PX", this.#jittered(entry.ttlMs)]);
+    };
+    this.#forget(call.key);
+    try {
+      await node.send(["CACHE.SET", call.key, ...this.#argumentsOf(entry)]).catch(plainSet);
+      return true;
+    } catch (error) {
+      this.#offline(error);
+      await this.delete(key);
+      return false;
+    } finally {
+      this.#copies?.drop([call.key]);
+    }
+  }
+
+  /** The counters of this cache. */
+  stats(): Stats {
+    return { ...this.#stats };
+  }
+
+  #call(key: string, loader: () => unknown, options?: LoadOptions): Call {
     const { ttlMs, tags } = withDefaults<Required<LoadOptions>>({ ttlMs: this.#options.ttlMs, tags: [] }, options);
-    const call = { key: this.#fullKey(key), loader, ttlMs, tags, began: ++this.#clock };
-    if (this.#wouldDeadlock(call.key)) return this.#decode(this.#encode(await loader())) as NonNullable<T> | null;
-    let lookup = await (this.#isBeingRemoved(call) ? this.#lookUp(call) : this.#joinLookup(call));
+    return { key: this.#fullKey(key), loader, ttlMs, tags, began: ++this.#clock };
+  }
+
+  /** Nothing if the call must run its own loader, since the key's load waits for it. */
+  #firstLookup(call: Call): Awaitable<Lookup | undefined> {
+    if (this.#wouldDeadlock(call.key)) return undefined;
+    return this.#localLookup(call) ?? (this.#isBeingRemoved(call) ? this.#lookUp(call) : this.#joinLookup(call));
+  }
+
+  #localLookup(call: Call): Lookup | undefined {
+    const text = this.#copies?.get(call.key);
+    return text === undefined ? undefined : { status: "local", text };
+  }
+
+  #count({ status, text }: Lookup): void {
+    const isExpired = status === "stale" || status === "lease";
+    if (status === "local") this.#stats.localHits++;
+    else if (typeof text === "string" && !isExpired) this.#stats.hits++;
+    else this.#stats.misses++;
+    if (typeof text === "string" && isExpired) this.#stats.stale++;
+    if (status === "offline") this.#stats.serverErrors++;
+  }
+
+  async #finish(call: Call, lookup?: Lookup): Promise<unknown> {
+    if (!lookup) return this.#decode(this.#entryOf(call, await call.loader()).text);
+    this.#count(lookup);
     let waitingSince;
     for (;;) {
       let value = this.#tryDecode(lookup.text);
@@ -110,12 +233,12 @@ export class Cache {
       lookup.lease = undefined;
       if (value !== UNDECODABLE) {
         if (lease) setImmediate(() => void this.#load(call, lease).then((result) => "error" in result && this.#report(result.error)));
-        return value as NonNullable<T> | null;
+        return value;
       }
       waitingSince ??= performance.now();
       const result = await (lease ? this.#load(call, lease) : this.#share(call, lookup, performance.now() - waitingSince));
       if (result && "error" in result) throw result.error;
-      if (result) return this.#decode(result.text) as NonNullable<T> | null;
+      if (result) return this.#decode(result.text);
       lookup = await this.#poll(call, waitingSince);
     }
   }
@@ -123,8 +246,9 @@ export class Cache {
   /** Removes a key. If that fails, it rejects, bypasses the key, and repeats the deletion in the background. */
   async delete(key: string): Promise<void> {
     const fullKey = this.#fullKey(key);
-    this.#loads.delete(fullKey);
-    await this.#deletions.remove(fullKey);
+    this.#forget(fullKey);
+    // The old value may be read again in the meantime.
+    await this.#deletions.remove(fullKey).finally(() => this.#copies?.drop([fullKey]));
   }
 
   /** Removes all keys with any of these tags. Fails as `delete` does, and always on Redis. */
@@ -132,12 +256,18 @@ export class Cache {
     this.#closer.signal.throwIfAborted();
     validate("tags", tags);
     for (const load of this.#loads.values()) if (load.tags.some((tag) => tags.includes(tag))) this.#loads.delete(load.key);
-    await Promise.all(tags.map((tag) => this.#invalidations.remove(tag)));
+    this.#copies?.drop(null);
+    await Promise.all(tags.map((tag) => this.#invalidations.remove(tag))).finally(() => this.#copies?.drop(null));
   }
 
   /** Stops probing nodes and repeating removals. Later calls reject. The client stays open. */
   close(): void {
     this.#closer.abort(new Error("the cache is closed"));
+  }
+
+  #forget(key: string): void {
+    this.#loads.delete(key);
+    this.#copies?.drop([key]);
   }
 
   /** Whether the caller is a loader for which the load of `key` waits, directly or through other loads. */
@@ -157,10 +287,18 @@ export class Cache {
     return lookup;
   }
 
-  async #lookUp(call: Call, mode = "LEASE"): Promise<Lookup> {
-    const { key, tags } = call;
-    const node = this.#nodeOf(key);
+  async #lookUp(call: Call, mode: Mode = "LEASE"): Promise<Lookup> {
+    const node = this.#nodeOf(call.key);
     if (node.outage || this.#isBeingRemoved(call)) return { status: "offline" };
+    const keepCopy = this.#copies?.begin(call.key);
+    const lookup = await this.#ask(node, call, mode);
+    const { status, text, freshMs = -1 } = lookup;
+    const mayKeep = keepCopy && typeof text === "string" && ["hit", "negative", "redis"].includes(status);
+    if (mayKeep && this.#tryDecode(text) !== UNDECODABLE) keepCopy(text, freshMs);
+    return lookup;
+  }
+
+  async #ask(node: Node, { key, tags }: Call, mode: Mode): Promise<Lookup> {
     try {
       if (node.redisSeenAt !== undefined) {
         const text = (await node.send(["GET", key])) as string | null;
@@ -170,7 +308,7 @@ export class Cache {
       }
       const leaseMs = node.canRenew ? LEASE_MS : Math.ceil(this.#options.loadMaxMs);
       const onLateReply = (reply: unknown) => this.#parseLookup(node, key, reply).lease?.release();
-      const reply = await node.send(["CACHE.GET", key, mode, String(leaseMs)], onLateReply);
+      const reply = await node.send(["CACHE.GET", key, ...(mode === "PEEK" ? [] : [mode, String(leaseMs)])], onLateReply);
       node.redisSeenAt = undefined;
       return this.#parseLookup(node, key, reply);
     } catch (error) {
@@ -187,10 +325,10 @@ export class Cache {
   }
 
   #parseLookup(node: Node, key: string, reply: unknown): Lookup {
-    const fields: unknown = Array.isArray(reply) ? { status: String(reply[1]), value: reply[3] as unknown, token: String(reply[7]) } : reply;
-    const { status, value, token } = fields as { status: Lookup["status"]; value: string | null; token: number };
+    const fields: unknown = Array.isArray(reply) ? { status: String(reply[1]), value: reply[3] as unknown, token: String(reply[7]), ttl: String(reply[13]) } : reply;
+    const { status, value, token, ttl } = fields as { status: Lookup["status"]; value: string | null; token: number; ttl: number };
     const lease = status === "lease" ? new Lease(node, key, String(token)) : undefined;
-    return { status, text: status === "negative" ? ABSENT : value, lease };
+    return { status, text: status === "negative" ? ABSENT : value, lease, freshMs: Number(ttl) };
   }
 
   /** Polls once for all calls that wait for the key. They sleep until the reply changes or one has waited too long. */
@@ -232,10 +370,12 @@ export class Cache {
     const began = ++this.#clock;
     const generation = this.#loads.get(key)?.generation ?? began;
     const run = async (): Promise<LoadResult> => {
-      const renewal = lease?.keepAlive(this.#options.loadMaxMs);
-      const loadText = async () => ({ text: this.#encode(await loader()), asOf: began });
+      const renewal = lease?.keepAlive(this.#options.loadMaxMs, tags);
+      const loadText = async () => ({ ...this.#entryOf(call, await loader()), asOf: began });
+      this.#stats.loads++;
       let result: LoadResult = await this.#currentLoad.run(load, loadText).catch((error: unknown) => ({ error, asOf: began }));
       clearInterval(renewal);
+      if ("error" in result) this.#stats.failures++;
       load.isLoaded = true;
       this.#polls.get(key)?.cancel();
       const node = this.#nodeOf(key);
@@ -244,7 +384,7 @@ export class Cache {
         result = await this.#endLease(call, lease, result);
         if (node.outage) result.asOf = Infinity;
       } else if (maySet && "text" in result) {
-        await node.send(["SET", key, result.text, "PX", this.#ttlOf(call, result.text)]).catch((error) => this.#offline(error));
+        await node.send(["SET", key, result.text, "PX", this.#jittered(result.ttlMs)]).catch((error) => this.#offline(error));
       }
       if (this.#loads.get(key) === load) this.#loads.delete(key);
       // While it is enabled, it slows down every promise of the process.
@@ -259,7 +399,7 @@ export class Cache {
 
   async #endLease(call: Call, lease: Lease, result: LoadResult): Promise<LoadResult> {
     const asOf = ++this.#clock;
-    if (this.#isBeingRemoved(call)) {
+    if (this.#isBeingRemoved("text" in result ? { ...call, ...result } : call)) {
       lease.release();
       return result;
     }
@@ -267,19 +407,17 @@ export class Cache {
       const text = await lease.fail();
       if (typeof text !== "string" || this.#tryDecode(text) === UNDECODABLE) return result;
       this.#report(result.error);
-      return { text, asOf };
+      this.#stats.stale++;
+      return { ...call, text, asOf };
     }
-    const { text } = result;
-    const args = [text, "PX", this.#ttlOf(call, text)];
-    if (text === ABSENT) args.push("NEGATIVE");
-    else if (this.#options.staleMs > 0) args.push("STALE", String(Math.ceil(this.#options.staleMs)));
     try {
-      await lease.fill(call.tags.length > 0 ? [...args, "TAGS", String(call.tags.length), ...call.tags] : args);
-      return { text, asOf };
+      await lease.fill(this.#argumentsOf(result));
+      return { ...result, asOf };
     } catch (error) {
-      if (codeOf(error) !== "NOLEASE") this.#offline(error);
-      // A lease says nothing about tags, which only an accepted fill checks.
-      return lease.hasOutlivedFill && call.tags.length === 0 ? { text, asOf } : result;
+      if (codeOf(error) === "NOLEASE") this.#stats.refused++;
+      else this.#offline(error);
+      // Only an accepted fill checks all tags.
+      return lease.hasOutlivedFill && result.tags.length === 0 ? { ...result, asOf } : result;
     }
   }
 
@@ -287,20 +425,28 @@ export class Cache {
     return this.#deletions.isPending(key) || tags.some((tag) => this.#invalidations.isPending(tag));
   }
 
-  #ttlOf(call: Call, text: string): string {
-    const ttlMs = text === ABSENT ? this.#options.negativeTtlMs : call.ttlMs;
+  /** Encodes what a loader has returned, with the TTL and tags that it has chosen. */
+  #entryOf(call: Call, result: unknown): Entry {
+    const loaded = result instanceof Loaded ? result : new Loaded(result);
+    const text = encode(this.#options.codec, loaded.value);
+    const ttlMs = loaded.ttlMs ?? (text === ABSENT ? this.#options.negativeTtlMs : call.ttlMs);
+    return { text, ttlMs, tags: [...new Set([...call.tags, ...loaded.tags])] };
+  }
+
+  /** The value and options of `CACHE.SET` and `CACHE.FILL`. */
+  #argumentsOf({ text, ttlMs, tags }: Entry): string[] {
+    const args = [text, "PX", this.#jittered(ttlMs)];
+    if (text === ABSENT) args.push("NEGATIVE");
+    else if (this.#options.staleMs > 0) args.push("STALE", String(Math.ceil(this.#options.staleMs)));
+    return tags.length > 0 ? [...args, "TAGS", String(tags.length), ...tags] : args;
+  }
+
+  #jittered(ttlMs: number): string {
     return String(Math.ceil(ttlMs * (1 - this.#options.jitter * Math.random())));
   }
 
-  #encode(value: unknown): string {
-    if (value === null || value === undefined) return ABSENT;
-    const text = this.#options.codec.stringify(value);
-    if (typeof text !== "string") throw new TypeError(`the codec cannot turn this ${typeof value} into a string`);
-    return text.startsWith(ESCAPE) ? ESCAPE + text : text;
-  }
-
   #decode(text: string): unknown {
-    return text === ABSENT ? null : this.#options.codec.parse(text.startsWith(ESCAPE) ? text.slice(1) : text);
+    return decode(this.#options.codec, text);
   }
 
   #tryDecode(text?: string | null): unknown {

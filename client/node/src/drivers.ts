@@ -22,14 +22,20 @@ export interface Driver {
   isConnected(address: string): boolean;
   /** Tries to reach a node without the client's backoff, and looks for its successor. */
   reconnect(address: string): Promise<unknown>;
+  /** Opens another connection to a node. That of a subscriber speaks RESP2. Throws if the node is not known. */
+  open(address: string, isSubscriber?: boolean): Connection;
   /** On a cluster, opens another connection to one of the primaries that are up. */
   connect?: (isUp: (address: string) => boolean) => Connection;
 }
 
+/** Receives the keys of an invalidation, or `null` for all. */
+type Listener = (keys: (string | Buffer)[] | null) => void;
+
 /** What the two libraries have in common. */
 interface Connectable {
   duplicate(...options: object[]): this;
-  on(event: string, listener: () => void): this;
+  on(event: string, listener: (...args: never[]) => void): this;
+  subscribe(channel: string, listener?: Listener): Promise<unknown>;
   connect(): Promise<unknown>;
   disconnect(): unknown;
   sendCommand(...args: unknown[]): Promise<unknown>;
@@ -74,10 +80,17 @@ export class Connection {
   isOpen = true;
   #unanswered = 0;
   readonly #idleTimer = setTimeout(() => this.#unanswered > 0 || this.close(), IDLE_MS_MAX).unref();
+  #onEnd = ignore;
   readonly ready: Promise<unknown>;
+  readonly ended = new Promise<true>((resolve) => (this.#onEnd = () => ((this.isOpen = false), resolve(true))));
 
   constructor(private readonly client: Connectable, private readonly call: Driver["send"]) {
-    this.ready = client.on("error", () => this.close()).on("end", () => (this.isOpen = false)).connect();
+    this.ready = client.on("error", () => this.close()).on("end", this.#onEnd).connect();
+  }
+
+  subscribe(channel: string, listener: Listener): Promise<unknown> {
+    if (!("callBuffer" in this.client)) return this.client.subscribe(channel, listener);
+    return this.client.on("messageBuffer", (_: Buffer, keys: Buffer[] | null) => listener(keys)).subscribe(channel);
   }
 
   send(command: Command): Promise<unknown> {
@@ -88,7 +101,7 @@ export class Connection {
   close(): void {
     clearTimeout(this.#idleTimer);
     if (this.isOpen) Promise.resolve().then(() => this.client.disconnect()).catch(ignore);
-    this.isOpen = false;
+    this.#onEnd();
   }
 }
 
@@ -111,8 +124,9 @@ function ioredis(client: Ioredis): Driver {
     const sendCommand = (built: object) => target.sendCommand(target.slots ? Object.assign(built, { slot: slotOf(args[0]) }) : built);
     return client.call.call({ options: {}, sendCommand }, name, args);
   };
-  const open = (node: Ioredis) => {
+  const open = (node: Ioredis, isSubscriber = false) => {
     const options = { retryStrategy: null, clusterRetryStrategy: null, sentinelRetryStrategy: null, lazyConnect: true, disconnectTimeout: 0 };
+    if (isSubscriber) Object.assign(options, { protocol: 2, keyPrefix: "" });
     const own = node.slots ? node.duplicate([], options) : node.duplicate(options);
     return new Connection(own.on("connect", () => own.stream?.unref()), (command) => sendTo(own, command));
   };
@@ -122,6 +136,11 @@ function ioredis(client: Ioredis): Driver {
   };
   return {
     connect: pool && connect,
+    open(address, isSubscriber) {
+      const node = nodeAt(address);
+      if (node.slots) throw new Error("the cluster is not ready");
+      return open(node, isSubscriber);
+    },
     keyPrefix: client.options.keyPrefix,
     send(command) {
       const node = nodeAt(addressOf(command[1]));
@@ -159,8 +178,9 @@ function nodeRedis(client: NodeRedis): Driver {
   const addressOf = (key: string) => client.slots?.[slotOf(key)]?.master.address ?? "";
   const nodeAt = (address: string) => (client.masters ? client.masters.find((node) => node.address === address)?.client : client);
   const route = (command: Command) => client.sendCommand(...(client.masters ? [command[1], false] : []), command, COMMAND_OPTIONS);
-  const open = (node: NodeRedis) => {
-    const own = node.duplicate({ socket: { ...node.options.socket, reconnectStrategy: false }, clientSideCache: undefined });
+  const open = (node: NodeRedis, isSubscriber = false) => {
+    const options = { socket: { ...node.options.socket, reconnectStrategy: false }, clientSideCache: undefined };
+    const own = node.duplicate(isSubscriber ? { ...options, RESP: 2, maintNotifications: "disabled" } : options);
     own.unref();
     return new Connection(own, (command) => own.sendCommand(command, COMMAND_OPTIONS));
   };
@@ -187,12 +207,17 @@ function nodeRedis(client: NodeRedis): Driver {
   }
   return {
     connect: client.masters && connect,
+    open(address, isSubscriber) {
+      const node = nodeAt(address);
+      if (!node?.isOpen) throw new Error("the client is not connected");
+      return open(node, isSubscriber);
+    },
     keyPrefix: client._keyPrefix,
     send(command) {
       if (database === undefined && !client.masters && client.isOpen) askDatabase().catch(ignore);
       const spare = spares.size > 0 && client.isOpen && spares.get(addressOf(command[1]));
       if (spare && spare.isOpen) return spare.send(command).catch(onRedirect(() => route(command)));
-      if (command[0] !== "SET") return route(command);
+      if (command[0] !== "SET" && command[0] !== "CACHE.SET") return route(command);
       if (!nodeAt(addressOf(command[1]))?.isReady) return Promise.reject(new Error("the connection is lost"));
       queuedSets++;
       return route(command).finally(() => queuedSets--);

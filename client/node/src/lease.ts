@@ -13,8 +13,14 @@ export class Lease {
 
   constructor(private readonly node: Node, private readonly key: string, private readonly token: string) {}
 
-  /** Renews the lease until the returned timer is cleared. After `limitMs`, it is left to expire. */
-  keepAlive(limitMs: number): NodeJS.Timeout {
+  /**
+   * Renews the lease until the returned timer is cleared. After `limitMs`, it is left to expire. An invalidation of one
+   * of the tags ends it. An older server refuses them here, and checks only those of the fill.
+   */
+  keepAlive(limitMs: number, tags: readonly string[]): NodeJS.Timeout {
+    if (tags.length > 0 && this.node.canRenew) {
+      this.#send("CACHE.RENEW", String(LEASE_MS), "TAGS", String(tags.length), ...tags).catch(ignore);
+    }
     const deadline = performance.now() + limitMs;
     // Each renewal waits for the last, so that they do not pile up behind a burst or a silent node.
     let isDue = true;

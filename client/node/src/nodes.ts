@@ -1,10 +1,15 @@
 // A circuit breaker for each node. By default, the libraries queue commands for a dead node and wait for a silent one.
+//
+// A reply may be large, or wait behind a read whose key the server loads from an origin. So a node counts as silent only
+// if a second connection gets no answer either.
 
 import { setTimeout as sleep } from "node:timers/promises";
-import { type Command, type Driver, ignore, within } from "./drivers";
+import { type Command, type Connection, type Driver, ignore, within } from "./drivers";
 
 const WATCHDOG_TICKS_MIN = 5;
 const WATCHDOG_TICK_MS_MAX = 100;
+/** The longest wait for a reply from a node that answers on the second connection. The first may be cut off. */
+const REPLY_MS_MAX = 10_000;
 const RECONNECT_WAIT_MS = 500;
 const PROBE_INTERVAL_MS = 100;
 /** Longer, since each round also fetches the topology. */
@@ -39,6 +44,16 @@ export interface NodeContext {
   onRecovery(): void;
 }
 
+interface Request {
+  key: string;
+  /** For how long it has been the oldest, and how much of that has passed since the node's last sign of life. */
+  ageMs: number;
+  silentMs: number;
+  /** Whether the second connection is being asked. */
+  isChecking: boolean;
+  reject(error: Error): void;
+}
+
 export class Node {
   /** Set while the breaker is open. */
   outage?: UnavailableError;
@@ -47,8 +62,9 @@ export class Node {
   canRenew = true;
   #hasAnswered = false;
   #watchdog?: NodeJS.Timeout;
+  #second?: Connection;
   /** The unanswered requests, oldest first. */
-  readonly #requests = new Set<{ key: string; ticks: number; reject(error: Error): void }>();
+  readonly #requests = new Set<Request>();
 
   constructor(private readonly address: string, readonly context: NodeContext) {}
 
@@ -60,7 +76,7 @@ export class Node {
   /** Waits for the reply to a command on `key`, but only as long as the breaker is closed. */
   watch<T>(key: string, reply: Promise<T>, onLateReply?: (reply: T) => void): Promise<T> {
     return new Promise((resolve, reject) => {
-      const request = { key, ticks: 0, reject };
+      const request = { key, ageMs: 0, silentMs: 0, isChecking: false, reject };
       if (this.outage) reject(this.outage);
       else this.#requests.add(request);
       this.#watchdog ??= this.#startWatchdog();
@@ -86,18 +102,35 @@ export class Node {
       if (!oldest) {
         clearInterval(this.#watchdog);
         this.#watchdog = undefined;
-      } else if (++oldest.ticks * tickMs >= timeoutMs) {
-        this.#open(oldest.key, new Error(`no reply in ${timeoutMs} ms`));
-      } else if (this.#hasAnswered && !driver.isConnected(this.address)) {
-        this.#open(oldest.key, new Error("the connection is lost"));
+        return;
+      }
+      oldest.ageMs += tickMs;
+      oldest.silentMs += tickMs;
+      if (oldest.silentMs >= timeoutMs || oldest.ageMs >= Math.max(timeoutMs, REPLY_MS_MAX)) {
+        this.#open(oldest.key, new Error(`no reply in ${Math.round(oldest.ageMs)} ms`));
+      } else if (!driver.isConnected(this.address)) {
+        if (this.#hasAnswered) this.#open(oldest.key, new Error("the connection is lost"));
+      } else if (oldest.silentMs >= timeoutMs / 3 && !oldest.isChecking) {
+        this.#checkOnSecondConnection(oldest).catch(ignore);
       }
     }, tickMs).unref();
+  }
+
+  /** Asks for the key itself, since a node that forwards it may be up while its shard is down. */
+  async #checkOnSecondConnection(request: Request): Promise<void> {
+    request.isChecking = true;
+    if (!this.#second?.isOpen) this.#second = this.context.driver.open(this.address);
+    if (await this.#second.send(["EXISTS", request.key]).then(() => true, isRefusal)) {
+      request.silentMs = 0;
+      request.isChecking = false;
+    }
   }
 
   #open(key: string, cause: Error): void {
     const outage = (this.outage = new UnavailableError(`cache ${this.address || "server"} is unavailable: ${cause.message}`, { cause }));
     for (const request of this.#requests) request.reject(outage);
     this.#requests.clear();
+    this.#second?.close();
     void this.#probe(key);
     this.context.onOutage(outage);
   }

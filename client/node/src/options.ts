@@ -23,6 +23,10 @@ export interface CacheOptions {
   waitMaxMs?: number;
   /** How long the lease of a running loader is renewed. Default: 30 s. */
   loadMaxMs?: number;
+  /** The size of the local copies, which the server invalidates. Default: 0, for none. */
+  localBytes?: number;
+  /** How long after its request a local copy may be used, even if its invalidation is lost. Default: 1 s. */
+  localAgeMs?: number;
   /** Default: `JSON`. */
   codec?: Codec;
   /** Receives the errors that no caller sees. Default: a process warning, at most every 10 s. */
@@ -34,6 +38,11 @@ export interface LoadOptions {
   ttlMs?: number;
   /** Up to 64 names by which `invalidate` removes the key. */
   tags?: readonly string[];
+}
+
+export interface BulkOptions<Id> extends LoadOptions {
+  /** Turns an id into its key. Default: `String`. */
+  key?: (id: Id) => string;
 }
 
 const DAY_MS = 86_400_000;
@@ -60,6 +69,8 @@ const SETTINGS: { [Name in keyof CacheOptions]-?: [byDefault: CacheOptions[Name]
   serverTimeoutMs: [500, ...range(1, DAY_MS)],
   waitMaxMs: [10_000, ...range(0, DAY_MS)],
   loadMaxMs: [30_000, ...range(1, DAY_MS)],
+  localBytes: [0, ...range(0)],
+  localAgeMs: [1000, ...range(1, DAY_MS)],
   codec: [JSON, "an object with stringify and parse", (value) => "stringify" in Object(value) && "parse" in Object(value)],
   onError: [warn, "a function", (value) => typeof value === "function"],
 };
