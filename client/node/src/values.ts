@@ -3,6 +3,8 @@
 import { type Codec, type LoadOptions, withDefaults } from "./options";
 
 export const ABSENT = "\0absent";
+/** What Spring caches for null, whatever its serializer, as the client libraries decode it. */
+const SPRING_NULL = Buffer.from("\xac\xed\0\x05sr\0+org.springframework.cache.support.NullValue\0\0\0\0\0\0\0\x01\x02\0\0xp", "latin1").toString();
 const ESCAPE = "\0value";
 const TWO_ZEROS = "\0\0";
 
@@ -35,7 +37,7 @@ export function encode(codec: Codec, value: unknown): string {
 }
 
 export function decode(codec: Codec, stored: string): unknown {
-  if (stored === ABSENT) return null;
+  if (stored === ABSENT || stored === SPRING_NULL) return null;
   const text = stored.slice(0, -ESCAPE.length);
   if (stored.endsWith(ESCAPE) && needsEscape(text)) return codec.parse(text);
   // The earlier format doubled a leading zero.

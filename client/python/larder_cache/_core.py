@@ -26,7 +26,7 @@ from redis.exceptions import NoPermissionError, ReadOnlyError, RedisError, Respo
 from ._requests import Reply, Request, Serializer, checked_ttl, encode_tags
 from ._runtime import Command, Runtime, Signal, T, Tasks, Threads, Work
 from ._server import PROBE_INTERVAL, Server, Unavailable, identity_of
-from ._values import ABSENT, escape, unescape
+from ._values import ABSENT, SPRING_NULL, escape, unescape
 
 if TYPE_CHECKING:
     from ._local import LocalCopies
@@ -134,7 +134,7 @@ class Settings(Generic[T]):
         return escape(data.encode() if isinstance(data, str) else data)
 
     def _decode(self, data: bytes) -> Any:
-        return None if data == ABSENT else self.serializer.loads(unescape(data))
+        return None if data in (ABSENT, SPRING_NULL) else self.serializer.loads(unescape(data))
 
 
 class Core:

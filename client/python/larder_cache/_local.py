@@ -71,9 +71,10 @@ class LocalCopies:
             return None
         with self.lock:
             now = monotonic()
-            if address not in self.fetched_at:
-                self.server.runtime.spawn(self._listen(address))
+            is_new = address not in self.fetched_at
             self.fetched_at[address] = now
+            if is_new:
+                self.server.runtime.spawn(self._listen(address))
             if address not in self.tracked:
                 return None
             ticket = self.entries.get(key) or self._insert(key, Copy(len(key) + OVERHEAD_BYTES, now))

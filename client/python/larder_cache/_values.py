@@ -7,6 +7,8 @@ from typing import Generic, TypeVar
 V_co = TypeVar("V_co", covariant=True)
 
 ABSENT = b"\0absent"
+# What Spring caches for null, whatever its serializer.
+SPRING_NULL = b"\xac\xed\0\x05sr\0+org.springframework.cache.support.NullValue\0\0\0\0\0\0\0\x01\x02\0\0xp"
 ESCAPE = b"\0value"
 TWO_ZEROS = b"\0\0"
 

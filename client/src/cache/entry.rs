@@ -17,6 +17,10 @@ const ESCAPE: &[u8] = b"\0value";
 /// Without [`ESCAPE`] behind it, the adapters take the first of these for the escape byte of their earlier format.
 const TWO_ZEROS: &[u8] = b"\0\0";
 
+/// What Spring caches for null, whatever its serializer.
+const SPRING_NULL: &[u8] =
+    b"\xac\xed\x00\x05sr\x00+org.springframework.cache.support.NullValue\0\0\0\0\0\0\0\x01\x02\0\0xp";
+
 pub(super) const NOT_ONE_ARGUMENT: &str = "a cached value must be a single argument: wrap it in Json";
 
 pub(super) struct EncodedEntry {
@@ -48,7 +52,7 @@ impl Settings {
     /// Returns `Some(None)` for a key without a value. Returns `None` for an invalid value, such as one from an earlier
     /// version of the program, which is then loaded again.
     pub(super) fn decode<V: Cacheable>(&self, mut bytes: Bytes) -> Option<Option<V>> {
-        if *bytes == *self.absent_value {
+        if *bytes == *self.absent_value || *bytes == *SPRING_NULL {
             return Some(None);
         }
         if bytes.strip_suffix(ESCAPE).is_some_and(|value| self.needs_escape(value)) {
