@@ -1,0 +1,181 @@
+package larder.spring;
+
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicLong;
+
+/** Runs evictions. Those that an outage prevents are repeated until they succeed, and their keys bypass the server. */
+final class Removals {
+    /** Callers wait until an outage is this old, which covers a restart or a failover. */
+    private static final long OUTAGE_WAIT_NANOS = TimeUnit.SECONDS.toNanos(5);
+    private static final long RETRY_INTERVAL_MS = 50;
+    private static final long CLEAR_MS_MAX = 2000;
+    private static final int PENDING_MAX = 100_000;
+    private static final int BATCH_MAX = 500;
+
+    private final Server server;
+    private final boolean failsUnconfirmed;
+    /** Each with a token of its latest failure. Only a command that is sent after that failure clears it. */
+    private final Map<Removal, Object> pendingKeys = new ConcurrentHashMap<>();
+    private final Map<Removal, Object> pendingPatterns = new ConcurrentHashMap<>();
+    private final AtomicBoolean isRepeating = new AtomicBoolean();
+
+    Removals(Server server, LarderCacheProperties properties) {
+        this.server = server;
+        failsUnconfirmed = properties.failEvictions();
+    }
+
+    boolean isPending(byte[] key) {
+        return !pendingKeys.isEmpty() && pendingKeys.containsKey(Removal.ofKey(key))
+                || !pendingPatterns.isEmpty() && pendingPatterns.keySet().stream().anyMatch(each -> each.mayCover(key));
+    }
+
+    /** Returns the number of removed keys, which is 1 for a whole prefix, and 0 if the removal is still pending. */
+    long remove(Removal removal) {
+        long start = System.nanoTime();
+        while (true) {
+            try {
+                return Server.await(attempt(removal));
+            } catch (Unavailable error) {
+                boolean isRemembered = remember(removal, PENDING_MAX);
+                long now = System.nanoTime();
+                if (Math.max(now - start, now - error.since) < OUTAGE_WAIT_NANOS && !server.isClosed()) {
+                    pause();
+                    continue;
+                }
+                String fate = isRemembered ? "it is repeated in the background" : "too many are pending to repeat it";
+                var failure = new Unavailable("the cache server has not confirmed an eviction; " + fate, error, start);
+                if (failsUnconfirmed || !isRemembered) {
+                    throw failure;
+                }
+                server.report(failure);
+                return 0;
+            }
+        }
+    }
+
+    /** Removes the value that a failed write should have replaced. Half of the room is kept for evictions. */
+    void removeLater(byte[] key) {
+        if (!remember(Removal.ofKey(key), PENDING_MAX / 2)) {
+            server.report(new IllegalStateException("a value was not stored, and too many deletions are pending to "
+                    + "remove the old one"));
+        }
+    }
+
+    private Map<Removal, Object> pendingOf(Removal removal) {
+        return removal.isPattern() ? pendingPatterns : pendingKeys;
+    }
+
+    private boolean remember(Removal removal, int limit) {
+        Map<Removal, Object> pending = pendingOf(removal);
+        if (pending.size() >= limit && !pending.containsKey(removal)) {
+            return false;
+        }
+        pending.put(removal, new Object());
+        startRepeating();
+        return true;
+    }
+
+    private void startRepeating() {
+        boolean isDue = !(pendingKeys.isEmpty() && pendingPatterns.isEmpty()) && !server.isClosed();
+        if (isDue && isRepeating.compareAndSet(false, true)) {
+            server.executor.execute(() -> {
+                try {
+                    repeat();
+                    pause();
+                } finally {
+                    isRepeating.set(false);
+                    startRepeating();
+                }
+            });
+        }
+    }
+
+    private void repeat() {
+        List<CompletableFuture<?>> batch = new ArrayList<>();
+        for (Removal removal : pendingKeys.keySet()) {
+            Node node = server.nodeOf(removal.bytes());
+            if (node != null && !node.isDown()) {
+                batch.add(attempt(removal).exceptionally(this::reportRefusal));
+            }
+            if (batch.size() == BATCH_MAX) {
+                batch.forEach(CompletableFuture::join);
+                batch.clear();
+            }
+        }
+        for (Removal removal : pendingPatterns.keySet()) {
+            batch.add(attempt(removal).exceptionally(this::reportRefusal));
+        }
+        batch.forEach(CompletableFuture::join);
+    }
+
+    private Long reportRefusal(Throwable error) {
+        if (ErrorReply.isRefusal(error)) {
+            server.report(error);
+        }
+        return 0L;
+    }
+
+    private static void pause() {
+        new CompletableFuture<Void>().completeOnTimeout(null, RETRY_INTERVAL_MS, TimeUnit.MILLISECONDS).join();
+    }
+
+    private CompletableFuture<Long> attempt(Removal removal) {
+        Object failure = pendingOf(removal).get(removal);
+        CompletableFuture<Long> count = removal.isPattern()
+                ? CompletableFuture.supplyAsync(() -> clear(removal), server.executor)
+                : server.send("DEL", removal.bytes()).thenApply(reply -> (Long) reply.get(0));
+        return count.whenComplete((removed, error) -> {
+            if (failure != null && (error == null || ErrorReply.isRefusal(error))) {
+                pendingOf(removal).remove(removal, failure);
+            }
+        });
+    }
+
+    private long clear(Removal removal) {
+        List<Node> primaries = server.primaries();
+        if (primaries.isEmpty()) {
+            throw server.unknownPrimary();
+        }
+        if (removal.isWholePrefix()) {
+            try {
+                Server.await(clearPrefix(primaries, removal.prefix()));
+                return 1;
+            } catch (ErrorReply error) {
+                if (!error.isUnsupported()) {
+                    throw error;
+                }
+            }
+        }
+        var count = new AtomicLong();
+        for (Node node : primaries) {
+            scanAndDelete(node, removal, count);
+        }
+        return count.get();
+    }
+
+    /** A node of a cluster answers only after every shard has, which must not hold up the reads of its own keys. */
+    private CompletableFuture<?> clearPrefix(List<Node> primaries, byte[] prefix) {
+        Node node = primaries.stream().filter(Node::isDown).findAny().orElse(primaries.get(0));
+        if (node.address == null || node.isDown()) {
+            return node.send(prefix, "CACHE.CLEAR", prefix);
+        }
+        return server.once(node.address, CLEAR_MS_MAX, "CACHE.CLEAR", prefix);
+    }
+
+    private void scanAndDelete(Node node, Removal removal, AtomicLong count) {
+        String cursor = "0";
+        do {
+            List<Object> page =
+                    Server.await(node.send(removal.prefix(), "SCAN", cursor, "MATCH", removal.bytes(), "COUNT", 1000));
+            cursor = Driver.text(page.get(0));
+            var deletions = ((List<?>) page.get(1)).stream().map(key -> server.send("DEL", key)).toList();
+            deletions.forEach(deletion -> count.addAndGet((Long) Server.await(deletion).get(0)));
+        } while (!cursor.equals("0"));
+    }
+}
