@@ -14,13 +14,14 @@ import contextlib
 import itertools
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
+from pathlib import Path
 
 # By file extension.
 INTERPRETERS = {"py": sys.executable, "cjs": "node", "php": "php", "rb": "ruby"}
 EXIT_SECONDS = 10
 REQUEST_TIMEOUT_SECONDS = 15
 
-Backend = Callable[[], Awaitable[int]]
+Backend = Callable[[], Awaitable[int | str]]
 
 
 class Process:
@@ -52,6 +53,13 @@ class Process:
         except TimeoutError:
             return None
         return int(answer) if answer.isdigit() else None
+
+    def is_running(self) -> bool:
+        return self._child.returncode is None
+
+    async def kill(self) -> None:
+        self._child.kill()
+        await self._child.wait()
 
     async def stop(self) -> None:
         self._child.stdin.close()
@@ -85,12 +93,13 @@ class Process:
 
 
 @contextlib.asynccontextmanager
-async def start_processes(count: int, *command: object) -> AsyncIterator[list[Process]]:
+async def start_processes(count: int, *command: object, stderr: Path | None = None) -> AsyncIterator[list[Process]]:
     pipe = asyncio.subprocess.PIPE
     processes = []
     try:
         for _ in range(count):
-            child = await asyncio.create_subprocess_exec(*map(str, command), stdin=pipe, stdout=pipe)
+            with stderr.open("ab") if stderr else contextlib.nullcontext() as log:
+                child = await asyncio.create_subprocess_exec(*map(str, command), stdin=pipe, stdout=pipe, stderr=log)
             processes.append(Process(child))
         yield processes
     finally:
