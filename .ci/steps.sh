@@ -60,7 +60,8 @@ step_packages() {
     local missing=() wanted
     # Each is a program, and after a colon its package if that has another name.
     for wanted in cc:gcc redis-cli:redis-tools redis-server memcached mariadb-install-db:mariadb-server-core mariadb:mariadb-client-core \
-        sqlite3 openssl curl ip:iproute2 script:bsdutils npm callgrind_control:valgrind shellcheck; do
+        sqlite3 openssl curl ip:iproute2 script:bsdutils npm callgrind_control:valgrind shellcheck \
+        javac:default-jdk-headless mvn:maven; do
         command -v "${wanted%:*}" >/dev/null || missing+=("${wanted#*:}")
     done
     compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || missing+=(postgresql)

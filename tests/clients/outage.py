@@ -1,4 +1,4 @@
-"""Runs the three clients and plain redis-py through outages of a node and of a cluster, and prints one table.
+"""Runs the four clients and plain redis-py through outages of a node and of a cluster, and prints one table.
 
 Each client has two processes with default settings, and its own keys and database. All get the same requests at the
 same time, on the same server. Requests are sent on schedule even if earlier ones still run, and count for the phase in
@@ -40,7 +40,7 @@ REQUESTS_PER_SECOND = 100
 WRITE_SHARE = 0.05
 ABSENT_SHARE = 0.05
 LOAD_SECONDS = 0.05
-# The default of all three clients.
+# The default of the clients, and what the Spring application sets.
 TTL_SECONDS = 60
 # Longer than a deletion waits for the server, and than a cluster takes to replace a silent primary.
 OUTAGE_SECONDS = 8
@@ -215,6 +215,7 @@ async def run_apps(ports: list[int], phases: list[Phase], options: argparse.Name
         "Rust": [options.rust.absolute(), "rust"],
         "Python": [sys.executable, shop / "redis_py_app.py", "adapter"],
         "Node": ["node", shop / "app.cjs", "ioredis-adapter"],
+        "Spring": ["java", f"@{Path(__file__).resolve().parents[2]}/target/client-java/lettuce-boot4.args"],
         CONTROL: [sys.executable, shop / "redis_py_app.py", "plain"],
     }
     async with contextlib.AsyncExitStack() as stack:
@@ -277,7 +278,7 @@ def table(rows: list[dict]) -> str:
 
 def main() -> None:
     servers = {"node": one_node, "cluster": three_shards}
-    clients = ("Rust", "Python", "Node", CONTROL)
+    clients = ("Rust", "Python", "Node", "Spring", CONTROL)
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("larder", type=Path, help="Larder's program")
     parser.add_argument("rust", type=Path, help="the example outage-app")

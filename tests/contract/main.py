@@ -14,9 +14,8 @@ from typing import Any
 import servers
 from app_process import Process, start_processes
 from children import Children
-from steps import PATIENCE, Player
-
 from clients import CLIENTS, HERE, ONE_OF_EACH, TARGET
+from steps import PATIENCE, Player
 
 # The clients mostly wait, so they need no core each.
 CONCURRENT_CLIENTS = 2

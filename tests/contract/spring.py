@@ -16,9 +16,8 @@ from pathlib import Path
 
 from app_process import Process, start_processes
 from children import Children
-from larder_cluster import Node
-
 from clients import CLIENTS, TARGET
+from larder_cluster import Node
 
 HERDS = 10
 HERD_SIZE = 20

@@ -218,7 +218,7 @@ function nodeRedis(client: NodeRedis): Driver {
       const spare = spares.size > 0 && client.isOpen && spares.get(addressOf(command[1]));
       if (spare && spare.isOpen) return spare.send(command).catch(onRedirect(() => route(command)));
       if (command[0] !== "SET" && command[0] !== "CACHE.SET") return route(command);
-      if (!nodeAt(addressOf(command[1]))?.isReady) return Promise.reject(new Error("the connection is lost"));
+      if (command[0] === "SET" && !nodeAt(addressOf(command[1]))?.isReady) return Promise.reject(new Error("the connection is lost"));
       queuedSets++;
       return route(command).finally(() => queuedSets--);
     },

@@ -59,6 +59,45 @@ function suite(library) {
       await body({ t, server, admin: server.admin, client, other, cache: newCache(t, client, options) });
     });
 
+  onServer("a page is one query, whose loader may ask for the same keys", {}, async ({ cache, admin }) => {
+    const queries = [];
+    const loader = async (ids) => (queries.push(ids), new Map([[1, await cache.getOrLoad("row:2", () => 5)], [2, 6]]));
+    deepEqual([...(await cache.getOrLoadMany([2, 0, 1, 2], loader, { key: (id) => `row:${id}` }))], [[2, 6], [1, 5]]);
+    deepEqual(queries, [[2, 0, 1]]);
+    await rejects(cache.getOrLoadMany(["k"], (ids) => ids), /must return a Map/);
+    equal(await statusOf(admin), "lease");
+    await rejects(cache.getOrLoadMany([1, "1"], unexpected), /different keys/);
+  });
+
+  onServer("counts keys, and tells a miss from an absence", {}, async ({ cache, server }) => {
+    equal(await cache.get("k"), undefined);
+    await cache.getOrLoad("k", () => 1);
+    await cache.getOrLoadMany(["k", "a", "b"], () => new Map());
+    equal(await cache.get("a"), null);
+    await cache.getOrLoad("deleted", () => cache.delete("deleted"));
+    await rejects(cache.getOrLoad("failing", unexpected));
+    await server.kill();
+    equal(await cache.get("k"), undefined);
+    deepEqual(cache.stats(), { localHits: 0, hits: 2, misses: 7, stale: 0, loads: 5, failures: 1, refused: 1, serverErrors: 1 });
+  });
+
+  onServer("get keeps no lease of a rule, and a refused set leaves no old value", {}, async ({ cache, admin }) => {
+    await admin.call("CACHE.RULE", "SET", "k", "lease", "on");
+    equal(await cache.get("k"), undefined);
+    await until(async () => (await statusOf(admin)) === "lease");
+    deepEqual([await cache.set("k", 1), await cache.set("k", 2, { tags: [""] }), await admin.exists("k")], [true, false, 0]);
+  });
+
+  onServer("local copies stay within their size", { localBytes: 10_000, localAgeMs: NEVER_MS }, async ({ cache }) => {
+    const hasCopy = async (key, before = cache.stats().localHits) => (await cache.get(key), cache.stats().localHits > before);
+    for (let key = 0; key < 20; key++) {
+      await cache.set(String(key), "v".repeat(1000));
+      await until(() => hasCopy(String(key)));
+    }
+    await cache.set("huge", "v".repeat(20_000));
+    deepEqual([await hasCopy("0"), await hasCopy("huge"), await hasCopy("huge"), await hasCopy("19")], [false, false, false, true]);
+  });
+
   const backoff =
     library === "ioredis"
       ? { retryStrategy: () => NEVER_MS, clusterRetryStrategy: () => NEVER_MS }
