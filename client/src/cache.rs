@@ -90,6 +90,8 @@ struct CacheInner<V> {
     local: LocalStore,
     flights: Arc<SingleFlight<V>>,
     refreshes: Arc<SingleFlight<()>>,
+    /// The reads from the server that will fill the near cache.
+    fetches: Arc<SingleFlight<()>>,
     counters: CacheCounters,
     meter: Option<Arc<dyn Meter>>,
     runtime: Handle,

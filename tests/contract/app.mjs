@@ -5,7 +5,7 @@ import { Cluster, Redis } from "ioredis";
 import { Cache, Loaded } from "larder-cache";
 import { createClient, createCluster } from "redis";
 
-const READERS = 8;
+const READERS = 100;
 const host = "127.0.0.1";
 const isIoredis = process.argv[2] === "ioredis";
 const results = new Map();

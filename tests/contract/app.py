@@ -14,7 +14,7 @@ import redis.asyncio
 from larder_cache import AsyncCache, Cache, Loaded
 
 IS_ASYNC = sys.argv[1] == "asyncio"
-READERS = 8
+READERS = 100
 BYTES = types.SimpleNamespace(dumps=bytes, loads=bytes)
 results = {}
 state = types.SimpleNamespace()

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 type Failure = Box<dyn Error + Send + Sync>;
 type Queries = Arc<Mutex<HashMap<String, oneshot::Sender<String>>>>;
 
-const READERS: usize = 8;
+const READERS: usize = 100;
 
 /// A line of input.
 #[derive(Clone)]

@@ -106,9 +106,22 @@ class Servers:
                     total += int(counts.partition(",")[0])
         return total
 
+    def move_slot(self) -> None:
+        source = self.owner()
+        target = next(node for node in self.nodes if node is not source)
+        slot = source.call("CLUSTER", "KEYSLOT", f"{PREFIX}k")
+        target.call("CLUSTER", "SETSLOT", slot, "IMPORTING", source.call("CLUSTER", "MYID"))
+        source.call("CLUSTER", "SETSLOT", slot, "MIGRATING", target.call("CLUSTER", "MYID"))
+        source.call("MIGRATE", target.host, target.port, f"{PREFIX}k", 0, 60_000)
+        for node in target, source:
+            node.call("CLUSTER", "SETSLOT", slot, "NODE", target.call("CLUSTER", "MYID"))
+        wait_for("the slot has moved", lambda: self.owner() is target)
+
     def fault(self, name: str) -> None:
         if name == "cut" and self.link:
             self.link.is_cut = True
+        elif name == "move":
+            self.move_slot()
         elif name in ("pause", "kill"):
             self.down = self.owner()
             if name == "kill":
@@ -127,21 +140,21 @@ class Servers:
 
 
 def start(kind: str, larder: Path, redis: Path, children: Children, stack: contextlib.ExitStack) -> Servers:
-    if kind in ("cluster", "forward-port", "replicated"):
+    if kind in ("cluster", "forwarding", "forward-port", "replicated"):
         replicas = int(kind == "replicated")
         forward_ports = free_ports(1)
         founders = SHARDS * (1 + replicas)
         # Forwarding would hide commands that are sent to the wrong node.
-        flags = ["--routing", "redirect"]
+        flags = ["--routing", "auto" if kind == "forwarding" else "redirect"]
         cluster = Cluster(children, larder, *flags, founders=founders, replicas=replicas, forward_ports=forward_ports)
         cluster.wait_until("the cluster is healthy", lambda: cluster.is_healthy(SHARDS) and cluster.is_serving())
         ports = forward_ports if kind == "forward-port" else [node.port for node in cluster.nodes]
         return Servers(cluster.nodes, list(ports))
-    flags = []
+    flags = ["--enable-debug-command", "yes"]
     if kind == "origin":
         origins = children.folder / "origins.toml"
         origins.write_text(ORIGINS.format(port=stack.enter_context(slow_origin())))
-        flags = ["--origins", str(origins)]
+        flags += ["--origins", str(origins)]
     node = Node(children, redis if kind == "redis" else larder, *flags).start()
     if kind != "slow":
         return Servers([node], [node.port])

@@ -1,7 +1,7 @@
 """Runs one Spring Boot application in two JVMs: with the adapter on Larder, and with both of Spring's writers on Redis.
 
 The cache has no TTL, and the default serializer. Exits with 1 if the adapter repeats a load, serves a value after its
-eviction has returned, makes another key wait for a load, or fails a request.
+eviction has returned, makes another key wait for a load, or fails a request. First come the checks of spring_setups.py.
 """
 
 import argparse
@@ -16,8 +16,9 @@ from pathlib import Path
 
 from app_process import Process, start_processes
 from children import Children
-from clients import CLIENTS, TARGET
+from clients import CLIENTS, SPRING, TARGET
 from larder_cluster import Node
+from spring_setups import check_prefix, check_sentinel
 
 HERDS = 10
 HERD_SIZE = 20
@@ -129,14 +130,22 @@ async def measure(writer: str, options: argparse.Namespace) -> dict[str, object]
             return row | {"old_after_pause": old, "failed_killed": await shop.outage()}
 
 
+async def check_setups(options: argparse.Namespace) -> None:
+    for client in SPRING:
+        async with start_processes(1, *CLIENTS[client].command, stderr=TARGET / "contract.log") as [jvm]:
+            await check_prefix(jvm, options.larder)
+            await check_prefix(jvm, options.redis)
+            await check_sentinel(jvm, options.larder, options.redis)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("larder", type=Path)
     parser.add_argument("redis", type=Path)
-    choices = [name for name, client in CLIENTS.items() if client.language == "Java"]
-    parser.add_argument("--client", choices=choices, default="lettuce-boot4")
+    parser.add_argument("--client", choices=SPRING, default="lettuce-boot4")
     parser.add_argument("--json", action="store_true")
     options = parser.parse_args()
+    asyncio.run(check_setups(options))
     rows = [asyncio.run(measure(writer, options)) for writer in WRITERS]
     head, *body = (f"| {' | '.join(str(row[name]) for name in COLUMNS)} |" for row in [COLUMNS, *rows])
     print(json.dumps(rows) if options.json else "\n".join([head, "|---|" + "--:|" * (len(COLUMNS) - 1), *body]))

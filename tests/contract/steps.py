@@ -14,7 +14,7 @@ from servers import PREFIX, Servers
 
 PATIENCE = 40
 WORDS = ("null", "error", "ok")
-FAULTS = ("pause", "resume", "kill", "restart", "cut")
+FAULTS = ("pause", "resume", "kill", "restart", "cut", "move")
 
 
 def unescaped(text: str) -> bytes:

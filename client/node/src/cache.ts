@@ -121,7 +121,8 @@ export class Cache<C extends Codec = JSON> {
     const onRecovery = () => void Promise.all([this.#deletions.repeat(), this.#invalidations.repeat()]);
     this.#context = { driver, closed, timeoutMs: this.#options.serverTimeoutMs, onOutage: this.#report.bind(this), onRecovery };
     const { localBytes: bytes, localAgeMs: ageMs } = this.#options;
-    if (bytes > 0) this.#copies = new LocalCopies({ driver, prefix: this.#prefix, bytes, ageMs, closed, onError: this.#report.bind(this) });
+    const onError = this.#report.bind(this);
+    if (bytes > 0) this.#copies = new LocalCopies({ ...this.#context, prefix: this.#prefix, bytes, ageMs, onError });
   }
 
   /**
@@ -290,11 +291,22 @@ export class Cache<C extends Codec = JSON> {
   async #lookUp(call: Call, mode: Mode = "LEASE"): Promise<Lookup> {
     const node = this.#nodeOf(call.key);
     if (node.outage || this.#isBeingRemoved(call)) return { status: "offline" };
-    const keepCopy = this.#copies?.begin(call.key);
+    const copies = this.#copies;
+    if (!copies || mode === "REFRESH") return this.#ask(node, call, mode);
+    const found = await copies.share(call.key, () => this.#askAndCopy(copies, call, mode));
+    return typeof found === "string" ? { status: "local", text: found } : found;
+  }
+
+  async #askAndCopy(copies: LocalCopies, call: Call, mode: Mode): Promise<Lookup> {
+    const node = this.#nodeOf(call.key);
+    const keepCopy = copies.begin(call.key);
     const lookup = await this.#ask(node, call, mode);
-    const { status, text, freshMs = -1 } = lookup;
-    const mayKeep = keepCopy && typeof text === "string" && ["hit", "negative", "redis"].includes(status);
-    if (mayKeep && this.#tryDecode(text) !== UNDECODABLE) keepCopy(text, freshMs);
+    const { status, text } = lookup;
+    const isFresh = typeof text === "string" && ["hit", "negative", "redis"].includes(status);
+    if (keepCopy && isFresh && this.#tryDecode(text) !== UNDECODABLE) {
+      const freshMs = lookup.freshMs ?? Number(await node.send(["PTTL", call.key]).catch(ignore));
+      if (freshMs >= -1) keepCopy(text, freshMs);
+    }
     return lookup;
   }
 

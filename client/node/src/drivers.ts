@@ -43,7 +43,7 @@ interface Connectable {
 
 interface Ioredis extends Connectable {
   status: string;
-  options: { keyPrefix?: string | Buffer; enableAutoPipelining?: boolean };
+  options: { keyPrefix?: string | Buffer; enableAutoPipelining?: boolean; sentinels?: object };
   stream?: Socket;
   reconnectTimeout: NodeJS.Timeout | null;
   slots?: string[][];
@@ -124,9 +124,9 @@ function ioredis(client: Ioredis): Driver {
     const sendCommand = (built: object) => target.sendCommand(target.slots ? Object.assign(built, { slot: slotOf(args[0]) }) : built);
     return client.call.call({ options: {}, sendCommand }, name, args);
   };
-  const open = (node: Ioredis, isSubscriber = false) => {
+  const open = (node: Ioredis, overrides?: object) => {
     const options = { retryStrategy: null, clusterRetryStrategy: null, sentinelRetryStrategy: null, lazyConnect: true, disconnectTimeout: 0 };
-    if (isSubscriber) Object.assign(options, { protocol: 2, keyPrefix: "" });
+    Object.assign(options, overrides);
     const own = node.slots ? node.duplicate([], options) : node.duplicate(options);
     return new Connection(own.on("connect", () => own.stream?.unref()), (command) => sendTo(own, command));
   };
@@ -139,7 +139,9 @@ function ioredis(client: Ioredis): Driver {
     open(address, isSubscriber) {
       const node = nodeAt(address);
       if (node.slots) throw new Error("the cluster is not ready");
-      return open(node, isSubscriber);
+      if (isSubscriber) return open(node, { protocol: 2, keyPrefix: "" });
+      // Sentinel may already name the successor of a silent primary.
+      return open(node, node.options.sentinels && { sentinels: null, host: node.stream?.remoteAddress, port: node.stream?.remotePort });
     },
     keyPrefix: client.options.keyPrefix,
     send(command) {

@@ -6,10 +6,13 @@
 //
 // A message may overtake the reply that it outdates. A read therefore leaves a ticket, which the message removes, and its
 // reply becomes a copy only if the ticket is still there.
+//
+// A node names the keys of a slot that it gives away, and may then forward their reads. So a copy counts only while its
+// node has the key, and messages are a reason to look at the cluster again.
 
 import { setTimeout as sleep } from "node:timers/promises";
 import { LRUCache } from "lru-cache";
-import { type Connection, type Driver, within } from "./drivers";
+import { type Connection, type Driver, ignore, within } from "./drivers";
 import { isRefusal } from "./nodes";
 
 /** What an entry needs beside its key and value. */
@@ -23,6 +26,7 @@ const REFUSED_INTERVAL_MS = 5000;
 /** Without text, it is the ticket of a read. */
 interface Copy {
   text?: string;
+  address: string;
   until: number;
   refetchAt: number;
 }
@@ -35,6 +39,7 @@ export interface LocalContext {
   prefix: string;
   bytes: number;
   ageMs: number;
+  timeoutMs: number;
   closed: AbortSignal;
   onError(error: unknown): void;
 }
@@ -43,6 +48,10 @@ export class LocalCopies {
   readonly #entries: LRUCache<string, Copy>;
   /** The nodes with a connection for invalidations, and whether it is ready. */
   readonly #isTracked = new Map<string, boolean>();
+  /** The end of the first attempt to subscribe at each node, and of the running fetch of each key. */
+  readonly #firstAttempts = new Map<string, Promise<void>>();
+  readonly #fetches = new Map<string, Promise<unknown>>();
+  #mayHaveMoved = false;
 
   constructor(private readonly context: LocalContext) {
     const sizeCalculation = (copy: Copy, key: string) => Buffer.byteLength(key) + Buffer.byteLength(copy.text ?? "") + OVERHEAD_BYTES;
@@ -52,24 +61,42 @@ export class LocalCopies {
   get(key: string): string | undefined {
     const copy = this.#entries.get(key);
     const now = performance.now();
-    if (!copy || now >= copy.until) return undefined;
+    if (!copy || now >= copy.until || copy.address !== this.context.driver.addressOf(key)) return undefined;
     if (now < copy.refetchAt) return copy.text;
     copy.refetchAt = Infinity;
     return undefined;
+  }
+
+  /** Fetches a key, unless another caller is doing so and leaves a copy. */
+  async share<T>(key: string, fetch: () => Promise<T>): Promise<T | string> {
+    const running = this.#fetches.get(key);
+    if (running) return running.then<T | string>(() => this.get(key) ?? fetch());
+    const own = Promise.resolve(this.#track(this.context.driver.addressOf(key))).then(fetch);
+    this.#fetches.set(key, own.catch(ignore).then(() => this.#fetches.delete(key)));
+    return own;
+  }
+
+  #track(address: string): Promise<void> | undefined {
+    const { driver, timeoutMs } = this.context;
+    if (!this.#isTracked.has(address) && (address || !driver.connect)) {
+      const attempt = new Promise<void>((onAttempt) => void this.#listen(address, onAttempt));
+      if (!this.#firstAttempts.has(address)) this.#firstAttempts.set(address, within(timeoutMs, attempt));
+    }
+    return this.#firstAttempts.get(address);
   }
 
   /** Must precede the request for a key. */
   begin(key: string): KeepCopy | undefined {
     const { driver, ageMs } = this.context;
     const address = driver.addressOf(key);
-    if (!this.#isTracked.has(address) && (address || !driver.connect)) void this.#listen(address);
+    void this.#track(address);
     if (!this.#isTracked.get(address)) return undefined;
     const askedAt = performance.now();
-    const ticket = this.#entries.get(key) ?? { until: 0, refetchAt: 0 };
+    const ticket = this.#entries.get(key) ?? { address, until: 0, refetchAt: 0 };
     this.#entries.set(key, ticket);
     return (text, freshMs) => {
       const until = askedAt + Math.min(ageMs, freshMs < 0 ? Infinity : freshMs);
-      if (this.#entries.peek(key) === ticket) this.#entries.set(key, { text, until, refetchAt: askedAt + ageMs * REFETCH_SHARE });
+      if (this.#entries.peek(key) === ticket) this.#entries.set(key, { text, address, until, refetchAt: askedAt + ageMs * REFETCH_SHARE });
     };
   }
 
@@ -80,7 +107,7 @@ export class LocalCopies {
   }
 
   /** Ends when the connection does. The next read of the node opens another. */
-  async #listen(address: string): Promise<void> {
+  async #listen(address: string, onAttempt: () => void): Promise<void> {
     const { driver, closed } = this.context;
     let connection: Connection | undefined;
     let pauseMs = RECONNECT_INTERVAL_MS;
@@ -95,7 +122,10 @@ export class LocalCopies {
       connection = driver.open(address, true);
       const subscribed = await within(REFUSED_INTERVAL_MS, this.#subscribe(connection).then(() => true));
       this.#isTracked.set(address, subscribed === true && connection.isOpen);
+      onAttempt();
       while (this.#isTracked.get(address) && !(await within(PING_INTERVAL_MS, connection.ended))) {
+        if (this.#mayHaveMoved) driver.reconnect(address).catch(ignore);
+        this.#mayHaveMoved = false;
         if ((await within(PING_INTERVAL_MS, connection.send(["PING", ""]))) === undefined) break;
       }
     } catch (cause) {
@@ -106,6 +136,7 @@ export class LocalCopies {
       }
     }
     end();
+    onAttempt();
     closed.removeEventListener("abort", end);
     await sleep(pauseMs, undefined, { ref: false });
     this.#isTracked.delete(address);
@@ -118,6 +149,9 @@ export class LocalCopies {
       throw new RangeError("a cluster needs a cluster client, or the address of a forward-port");
     }
     await connection.send(["CLIENT", "TRACKING", "ON", "REDIRECT", field("id"), "BCAST", "PREFIX", this.context.prefix]);
-    await connection.subscribe("__redis__:invalidate", this.drop.bind(this));
+    await connection.subscribe("__redis__:invalidate", (keys) => {
+      this.drop(keys);
+      this.#mayHaveMoved = this.context.driver.connect !== undefined;
+    });
   }
 }

@@ -3,7 +3,7 @@
 import functools
 import inspect
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
-from typing import Any, ParamSpec, Protocol, TypeVar, cast
+from typing import Any, ParamSpec, Protocol, TypeVar, cast, overload
 
 import redis
 import redis.asyncio
@@ -23,13 +23,23 @@ P = ParamSpec("P")
 
 
 class _Decorator(Protocol):
-    def __call__(self, function: Callable[P, Loaded[T]] | Callable[P, T], /) -> Callable[P, T]: ...
+    @overload
+    def __call__(self, function: Callable[P, Loaded[T]], /) -> Callable[P, T]: ...
+    @overload
+    def __call__(self, function: Callable[P, Loaded[T] | None], /) -> Callable[P, T | None]: ...
+    @overload
+    def __call__(self, function: Callable[P, T], /) -> Callable[P, T]: ...
 
 
 class _AsyncDecorator(Protocol):
+    @overload
+    def __call__(self, function: Callable[P, Awaitable[Loaded[T]]], /) -> Callable[P, Coroutine[Any, Any, T]]: ...
+    @overload
     def __call__(
-        self, function: Callable[P, Awaitable[Loaded[T]]] | Callable[P, Awaitable[T]], /
-    ) -> Callable[P, Coroutine[Any, Any, T]]: ...
+        self, function: Callable[P, Awaitable[Loaded[T] | None]], /
+    ) -> Callable[P, Coroutine[Any, Any, T | None]]: ...
+    @overload
+    def __call__(self, function: Callable[P, Awaitable[T]], /) -> Callable[P, Coroutine[Any, Any, T]]: ...
 
 
 def _requests(
@@ -47,10 +57,22 @@ def _requests(
 class Cache(Settings[redis.Redis | redis.RedisCluster]):
     """A cache for blocking code. Threads may share it, and it survives a fork."""
 
+    @overload
+    def get_or_load(
+        self, key: str, loader: Callable[[], Loaded[T]], *, ttl: float | None = None, tags: Iterable[str] = ()
+    ) -> T: ...
+    @overload
+    def get_or_load(
+        self, key: str, loader: Callable[[], Loaded[T] | None], *, ttl: float | None = None, tags: Iterable[str] = ()
+    ) -> T | None: ...
+    @overload
+    def get_or_load(
+        self, key: str, loader: Callable[[], T], *, ttl: float | None = None, tags: Iterable[str] = ()
+    ) -> T: ...
     def get_or_load(
         self,
         key: str,
-        loader: Callable[[], Loaded[T]] | Callable[[], T],
+        loader: Callable[[], T],
         *,
         ttl: float | None = None,
         tags: Iterable[str] = (),
@@ -62,15 +84,35 @@ class Cache(Settings[redis.Redis | redis.RedisCluster]):
         """
         return cast(T, run(self._core.get(THREADS, self._request(key, loader, ttl, tags))))
 
+    @overload
     def get_or_load_many(
         self,
         ids: Iterable[K],
-        loader: Callable[[list[K]], Mapping[K, Loaded[T]]] | Callable[[list[K]], Mapping[K, T]],
+        loader: Callable[[list[K]], Mapping[K, Loaded[T]]],
         *,
         key: Callable[[K], str] = str,
         ttl: float | None = None,
         tags: Iterable[str] = (),
-    ) -> dict[K, T]:
+    ) -> dict[K, T]: ...
+    @overload
+    def get_or_load_many(
+        self,
+        ids: Iterable[K],
+        loader: Callable[[list[K]], Mapping[K, T]],
+        *,
+        key: Callable[[K], str] = str,
+        ttl: float | None = None,
+        tags: Iterable[str] = (),
+    ) -> dict[K, T]: ...
+    def get_or_load_many(
+        self,
+        ids: Iterable[K],
+        loader: Callable[[list[K]], Mapping[K, Any]],
+        *,
+        key: Callable[[K], str] = str,
+        ttl: float | None = None,
+        tags: Iterable[str] = (),
+    ) -> dict[K, Any]:
         """Returns the values that exist, in the order of `ids`. `key` turns an id into its key.
 
         `loader` gets the ids that are not cached, and returns a dict of those that exist. It is called again only for
@@ -125,10 +167,32 @@ class AsyncCache(Settings[redis.asyncio.Redis | redis.asyncio.RedisCluster]):
 
     _runtime = Tasks
 
+    @overload
     async def get_or_load(
         self,
         key: str,
-        loader: Callable[[], Awaitable[Loaded[T]]] | Callable[[], Awaitable[T]],
+        loader: Callable[[], Awaitable[Loaded[T]]],
+        *,
+        ttl: float | None = None,
+        tags: Iterable[str] = (),
+    ) -> T: ...
+    @overload
+    async def get_or_load(
+        self,
+        key: str,
+        loader: Callable[[], Awaitable[Loaded[T] | None]],
+        *,
+        ttl: float | None = None,
+        tags: Iterable[str] = (),
+    ) -> T | None: ...
+    @overload
+    async def get_or_load(
+        self, key: str, loader: Callable[[], Awaitable[T]], *, ttl: float | None = None, tags: Iterable[str] = ()
+    ) -> T: ...
+    async def get_or_load(
+        self,
+        key: str,
+        loader: Callable[[], Awaitable[T]],
         *,
         ttl: float | None = None,
         tags: Iterable[str] = (),
@@ -137,15 +201,35 @@ class AsyncCache(Settings[redis.asyncio.Redis | redis.asyncio.RedisCluster]):
         core = self._core
         return cast(T, await core.get(core.runtime, self._request(key, loader, ttl, tags)))
 
+    @overload
     async def get_or_load_many(
         self,
         ids: Iterable[K],
-        loader: Callable[[list[K]], Awaitable[Mapping[K, Loaded[T]]]] | Callable[[list[K]], Awaitable[Mapping[K, T]]],
+        loader: Callable[[list[K]], Awaitable[Mapping[K, Loaded[T]]]],
         *,
         key: Callable[[K], str] = str,
         ttl: float | None = None,
         tags: Iterable[str] = (),
-    ) -> dict[K, T]:
+    ) -> dict[K, T]: ...
+    @overload
+    async def get_or_load_many(
+        self,
+        ids: Iterable[K],
+        loader: Callable[[list[K]], Awaitable[Mapping[K, T]]],
+        *,
+        key: Callable[[K], str] = str,
+        ttl: float | None = None,
+        tags: Iterable[str] = (),
+    ) -> dict[K, T]: ...
+    async def get_or_load_many(
+        self,
+        ids: Iterable[K],
+        loader: Callable[[list[K]], Awaitable[Mapping[K, Any]]],
+        *,
+        key: Callable[[K], str] = str,
+        ttl: float | None = None,
+        tags: Iterable[str] = (),
+    ) -> dict[K, Any]:
         """See `Cache.get_or_load_many`."""
         core = self._core
         return await BulkLoad(core, core.runtime, _requests(self, ids, key, ttl, tags), loader).run()

@@ -58,10 +58,10 @@ class BulkLoad:
             if not isinstance(outcome, Exception):
                 replies[name] = Reply.of_get(outcome) if is_plain else Reply.of_cache_get(outcome)
         try:
-            for (name, request), outcome, ticket in zip(requests.items(), outcomes, tickets, strict=True):
+            for (name, request), outcome in zip(requests.items(), outcomes, strict=True):
                 if isinstance(outcome, Exception):
                     replies[name] = await core.ask(request.cache, request.key, "LEASE")
-                core.keep_copy(request, ticket, replies[name])
+            await core.keep_copies(zip(requests.values(), tickets, (replies[name] for name in requests), strict=True))
         except BaseException:
             self._abandon(replies)
             raise

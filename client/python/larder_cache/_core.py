@@ -37,7 +37,8 @@ LEASE_MS = 2000
 RENEW_INTERVAL = 0.5
 DELETE_WAIT = 5
 PENDING_MAX = 10_000
-SERVED = (b"hit", b"stale", b"negative")
+FRESH = (b"hit", b"negative")
+SERVED = (*FRESH, b"stale")
 UNUSABLE: Any = object()
 
 # Orders events in the process. Two readings of a clock may be equal.
@@ -221,7 +222,7 @@ class Core:
             cache._counts[name] += count
 
     def count_lookup(self, cache: Settings[Any], reply: Reply) -> None:
-        self.count(cache, "hits" if reply.status in (b"hit", b"negative") else "misses")
+        self.count(cache, "hits" if reply.status in FRESH else "misses")
         if reply.status in (b"stale", b"down"):
             self.count(cache, "stale" if reply.status == b"stale" else "server_errors")
 
@@ -242,13 +243,18 @@ class Core:
         return value
 
     def begin_copy(self, request: Request) -> Any:
-        """Must precede the request whose reply goes to `keep_copy`."""
+        """Must precede the request whose reply goes to `keep_copies`."""
         return self._copies_of(request.cache).begin(request.key) if request.cache.local_bytes else None
 
-    def keep_copy(self, request: Request, ticket: Any, reply: Reply) -> None:
-        if ticket and reply.status in (b"hit", b"negative"):
-            data = ABSENT if reply.data is None else reply.data
-            self._copies_of(request.cache).keep(request.key, ticket, data, reply.fresh_ms)
+    async def keep_copies(self, reads: Iterable[tuple[Request, Any, Reply]]) -> None:
+        hits = [(request, ticket, reply) for request, ticket, reply in reads if ticket and reply.status in FRESH]
+        keys = [request.key for request, _, reply in hits if reply.fresh_ms is None]
+        ttls = dict(zip(keys, await self.server.call_many([("PTTL", key) for key in keys]), strict=True))
+        for request, ticket, reply in hits:
+            fresh_ms = ttls.get(request.key, reply.fresh_ms)
+            if isinstance(fresh_ms, int) and fresh_ms >= -1:
+                data = ABSENT if reply.data is None else reply.data
+                self._copies_of(request.cache).keep(request.key, ticket, data, fresh_ms)
 
     def _drop_copies(self, keys: tuple[bytes, ...] | None) -> None:
         for copies in [*self.copies.values()]:
@@ -258,13 +264,24 @@ class Core:
         return bool(self.server.outage(request.key)) or self.is_pending(request.key, request.tags)
 
     async def _look_up(self, caller: Runtime, request: Request, mode: str | None) -> Reply:
+        cache, key, *_ = request
+
+        async def ask() -> Reply:
+            ticket = self.begin_copy(request)
+            reply = await self.ask(cache, key, mode)
+            if ticket:
+                await self.keep_copies([(request, ticket, reply)])
+            return reply
+
+        def fetch() -> Work[Reply]:
+            return caller.shield(ask(), lambda got: self.abandon(key, got.token))
+
         if self.is_bypassed(request):
             return Reply(b"down")
-        cache, key, *_ = request
-        ticket = self.begin_copy(request)
-        reply = await caller.shield(self.ask(cache, key, mode), lambda got: self.abandon(key, got.token))
-        self.keep_copy(request, ticket, reply)
-        return reply
+        if not cache.local_bytes or mode == "REFRESH":
+            return await fetch()
+        found = await self._copies_of(cache).share(caller, key, fetch)
+        return found if isinstance(found, Reply) else Reply(b"hit", found)
 
     async def peek(self, caller: Runtime, request: Request, default: Any) -> Any:
         if (value := self.local_value(request)) is not UNUSABLE:
@@ -273,7 +290,7 @@ class Core:
         if reply.token:  # A rule grants leases unasked.
             await caller.shield(self.renew(request.key, reply.token, 0))
         self.count_lookup(request.cache, Reply(b"miss") if reply.status == b"stale" else reply)
-        value = self.usable(request.cache, reply.data) if reply.status in (b"hit", b"negative") else UNUSABLE
+        value = self.usable(request.cache, reply.data) if reply.status in FRESH else UNUSABLE
         return default if value is UNUSABLE else value
 
     async def get(

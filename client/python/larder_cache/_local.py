@@ -6,6 +6,9 @@ bound whatever happens to the messages.
 
 A message may overtake the reply that it outdates. A read therefore leaves a ticket, which the message removes, and its
 reply becomes a copy only if the ticket is still there.
+
+A node names the keys of a slot that it gives away, and may then forward their reads. So a copy counts only while its
+node has the key, and messages are a reason to look at the cluster again.
 """
 
 import math
@@ -13,11 +16,12 @@ import threading
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from time import monotonic
-from typing import Any
+from typing import Any, NamedTuple
 
 from cachetools import LRUCache
 from redis import exceptions
 
+from ._runtime import Runtime, Signal, T, Work
 from ._server import Address, Server, fields
 
 # What an entry needs beside its key and value.
@@ -26,6 +30,7 @@ OVERHEAD_BYTES = 400
 REFETCH_SHARE = 0.75
 PING_INTERVAL = 1.0
 RECONNECT_INTERVAL = 0.5
+REFRESH_INTERVAL = 1.0
 # A node whose keys have not been fetched for this long, or for the age of copies, loses its connection.
 IDLE_MIN = 60
 
@@ -35,10 +40,16 @@ class Copy:
     """Without data, it is the ticket of a read."""
 
     size: int
-    asked_at: float
+    address: Address
     data: bytes | None = None
     until: float = 0
     refetch_at: float = 0
+
+
+class Ticket(NamedTuple):
+    entry: Copy
+    address: Address
+    asked_at: float
 
 
 class LocalCopies:
@@ -52,41 +63,72 @@ class LocalCopies:
         # When each node's keys were last fetched, and the nodes that send invalidations.
         self.fetched_at: dict[Address, float] = {}
         self.tracked: set[Address] = set()
+        # The end of the first attempt to subscribe at each node, and of the running fetch of each key.
+        self.first_attempts: dict[Address, Signal] = {}
+        self.fetches: dict[bytes, Signal] = {}
+        self.refreshed_at = 0.0
 
     def get(self, key: bytes) -> bytes | None:
         with self.lock:
             copy = self.entries.get(key)
             now = monotonic()
-            if copy is None or now >= copy.until:
+            if copy is None or now >= copy.until or copy.address != self._address(key):
                 return None
             if now >= copy.refetch_at:
                 copy.refetch_at = math.inf
                 return None
             return copy.data
 
-    def begin(self, key: bytes) -> tuple[Copy, float] | None:
-        """Must precede the request for a key. Returns its ticket and the time."""
-        address = self.server.shard(key) if self.server.routes else None
+    def _address(self, key: bytes) -> Address:
+        return self.server.shard(key) if self.server.routes else None
+
+    async def share(self, caller: Runtime, key: bytes, fetch: Callable[[], Work[T]]) -> T | bytes:
+        """Fetches a key, unless another caller is doing so and leaves a copy."""
+        own = Signal()
+        running = self.fetches.setdefault(key, own)
+        if running is not own:
+            await caller.wait(running, self.server.timeout)
+            data = self.get(key)
+            return await fetch() if data is None else data
+        try:
+            if self.server.routes and not self.server.owners:
+                await self.server.find_owners()
+            if (first_attempt := self._track(key)) and not first_attempt.done():
+                await caller.wait(first_attempt, self.server.timeout)
+            return await fetch()
+        finally:
+            del self.fetches[key]
+            own.set_result(None)
+
+    def _track(self, key: bytes) -> Signal | None:
+        address = self._address(key)
         if self.server.routes and address is None:
             return None
         with self.lock:
-            now = monotonic()
             is_new = address not in self.fetched_at
-            self.fetched_at[address] = now
+            self.fetched_at[address] = monotonic()
             if is_new:
+                self.first_attempts[address] = Signal()
                 self.server.runtime.spawn(self._listen(address))
+            return self.first_attempts[address]
+
+    def begin(self, key: bytes) -> Ticket | None:
+        """Must precede the request for a key."""
+        self._track(key)
+        address = self._address(key)
+        with self.lock:
             if address not in self.tracked:
                 return None
-            ticket = self.entries.get(key) or self._insert(key, Copy(len(key) + OVERHEAD_BYTES, now))
-            return (ticket, now) if ticket else None
+            entry = self.entries.get(key) or self._insert(key, Copy(len(key) + OVERHEAD_BYTES, address))
+            return Ticket(entry, address, monotonic()) if entry else None
 
-    def keep(self, key: bytes, begun: tuple[Copy, float], data: bytes, fresh_ms: int) -> None:
-        ticket, asked_at = begun
+    def keep(self, key: bytes, ticket: Ticket, data: bytes, fresh_ms: int) -> None:
+        entry, address, asked_at = ticket
         until = asked_at + min(self.age, fresh_ms / 1000 if fresh_ms >= 0 else math.inf)
         size = len(key) + len(data) + OVERHEAD_BYTES
         with self.lock:
-            if self.entries.get(key) is ticket:
-                self._insert(key, Copy(size, asked_at, data, until, asked_at + self.age * REFETCH_SHARE))
+            if self.entries.get(key) is entry:
+                self._insert(key, Copy(size, address, data, until, asked_at + self.age * REFETCH_SHARE))
 
     def _insert(self, key: bytes, copy: Copy) -> Copy | None:
         if copy.size > self.entries.maxsize:
@@ -110,24 +152,32 @@ class LocalCopies:
         try:
             while self._is_needed(address):
                 connection = self.server.connection(address, protocol=2)
+                pause = RECONNECT_INTERVAL
                 try:
                     await self._subscribe(connection)
                     self.tracked.add(address)
+                    self._end_first_attempt(address)
                     await self._receive(connection, address)
                 except (exceptions.ResponseError, exceptions.AuthenticationError) as error:
                     self.report(type(error)(f"there are no local copies: {error}"))
-                    await self.server.runtime.sleep(10 * RECONNECT_INTERVAL)
+                    pause *= 10
                 except (exceptions.RedisError, OSError):
                     pass  # The requests report an outage.
                 finally:
                     if address in self.tracked:
                         self.tracked.discard(address)
                         self.drop(None)
+                    self._end_first_attempt(address)
                     await self.server.close(connection)
-                await self.server.runtime.sleep(RECONNECT_INTERVAL)
+                await self.server.runtime.sleep(pause)
         finally:
+            self._end_first_attempt(address)
             with self.lock:
                 del self.fetched_at[address]
+
+    def _end_first_attempt(self, address: Address) -> None:
+        if not self.first_attempts[address].done():
+            self.first_attempts[address].set_result(None)
 
     async def _subscribe(self, connection: Any) -> None:
         hello = fields(await self.server.talk(connection, [("HELLO",)]))
@@ -139,6 +189,7 @@ class LocalCopies:
     async def _receive(self, connection: Any, address: Address) -> None:
         runtime = self.server.runtime
         is_pinged = False
+        may_have_moved = False
         while self._is_needed(address):
             message = await runtime.receive(connection, PING_INTERVAL)
             if message is None and is_pinged:
@@ -148,3 +199,8 @@ class LocalCopies:
                 await runtime.resolve(connection.send_command("PING"))
             elif message[0] == b"message":
                 self.drop(message[2])
+                may_have_moved = self.server.is_cluster
+            if may_have_moved and monotonic() - self.refreshed_at >= REFRESH_INTERVAL:
+                self.refreshed_at = monotonic()
+                self.server.refresh()
+                may_have_moved = False

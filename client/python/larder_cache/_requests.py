@@ -83,8 +83,8 @@ class Reply(NamedTuple):
     token: int = 0
     # For how many more milliseconds the value may be served, or -1 without a limit.
     served_ms: int = -1
-    # The same for its freshness.
-    fresh_ms: int = -1
+    # The same for its freshness, or None if the reply does not say.
+    fresh_ms: int | None = None
 
     @staticmethod
     def of_get(data: bytes | None) -> "Reply":

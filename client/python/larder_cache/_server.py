@@ -124,7 +124,7 @@ class Server:
             raise Unavailable("the cache server is down")
         since = monotonic()
         if self.routes and (not self.owners or since > self.refresh_at):
-            await self._find_owners()
+            await self.find_owners()
         shard = self.shard(key)
         try:
             return await self._route(shard, command, key)
@@ -139,7 +139,7 @@ class Server:
     async def call_many(self, commands: list[Command]) -> list[Any]:
         """Runs commands in one round trip for each node. Where the outcome is an exception, `call` may do better."""
         if self.routes and (not self.owners or monotonic() > self.refresh_at):
-            await self._find_owners()
+            await self.find_owners()
         outcomes: list[Any] = [Unavailable("the cache server is down")] * len(commands)
         by_shard: dict[Address, list[int]] = {}
         for index, command in enumerate(commands):
@@ -161,7 +161,7 @@ class Server:
                     outcomes[index] = reply
         return outcomes
 
-    async def _find_owners(self) -> None:
+    async def find_owners(self) -> None:
         discovery = self.refresh()
         if not self.owners:
             await self.runtime.wait(discovery, self.timeout)

@@ -233,6 +233,7 @@ impl<V: Cacheable> CacheBuilder<V> {
             local: LocalStore::new(self.local),
             flights: Arc::default(),
             refreshes: Arc::default(),
+            fetches: Arc::default(),
             counters: Default::default(),
             meter: self.client.as_ref().and_then(|client| client.inner.dialer.options.meter.clone()),
             runtime: self.client.as_ref().map_or_else(Handle::current, |client| client.inner.dialer.runtime.clone()),

@@ -7,6 +7,7 @@ use super::{CacheInner, Cacheable};
 use crate::command::cmd;
 use crate::error::Error;
 use crate::from_reply::FromReply;
+use crate::io;
 use crate::resp::Bytes;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
@@ -28,6 +29,14 @@ impl<V: Cacheable> CacheInner<V> {
     /// Reads a key from the server, or in its place from the local store. Returns `None` if it has to be loaded.
     pub(super) async fn read(&self, key: &Bytes) -> Result<Option<CachedValue<V>>, Error> {
         let sent_at = Instant::now();
+        // Concurrent readers of a hot key need only one of them to fetch its copy.
+        let fetch = self.near.as_ref().map(|_| self.fetches.join(key, None));
+        if let (Some((running, None)), Some(server)) = (&fetch, &self.server) {
+            Box::pin(io::with_deadline(sent_at + server.breakers.timeout, running.clone().result(sent_at))).await;
+            if let Some(found) = self.read_near(&key[self.prefix.len()..]) {
+                return Ok(Some(found));
+            }
+        }
         let found = match &self.server {
             Some(server) => self.read_server(server, key).await,
             None => Ok(self.read_local(key)),

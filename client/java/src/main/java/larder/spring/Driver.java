@@ -8,6 +8,7 @@ import java.util.function.Consumer;
 import org.springframework.data.redis.connection.RedisClusterConfiguration;
 import org.springframework.data.redis.connection.RedisConnectionFactory;
 import org.springframework.data.redis.connection.RedisNode;
+import org.springframework.data.redis.connection.RedisSentinelConfiguration;
 import org.springframework.data.redis.connection.jedis.JedisConnectionFactory;
 import org.springframework.data.redis.connection.lettuce.LettuceConnectionFactory;
 import org.springframework.util.ClassUtils;
@@ -34,8 +35,13 @@ interface Driver {
     /** The configured cluster, or null. */
     RedisClusterConfiguration cluster();
 
-    /** Outside a cluster, the address is null. */
+    /** The configured sentinels, or null. */
+    RedisSentinelConfiguration sentinels();
+
+    /** Null stands for the one configured server. */
     Link open(RedisNode address);
+
+    Link openSentinel(RedisNode address);
 
     void close();
 

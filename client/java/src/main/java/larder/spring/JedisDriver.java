@@ -34,7 +34,6 @@ final class JedisDriver implements Driver {
     private static final int CONNECTIONS_MAX = 32;
     /** Frees the thread of a request that its caller has long given up. */
     private static final int READ_TIMEOUT_MS = 60_000;
-    private static final int SENTINEL_TIMEOUT_MS = 200;
 
     private final JedisConnectionFactory factory;
     private final Executor executor;
@@ -46,11 +45,11 @@ final class JedisDriver implements Driver {
         WithAuthentication server = factory.isRedisClusterAware() ? cluster()
                 : factory.isRedisSentinelAware() ? factory.getSentinelConfiguration()
                 : factory.getStandaloneConfiguration();
-        config = configOf(server.getUsername(), factory.getPassword(), factory.getDatabase(), READ_TIMEOUT_MS);
+        config = configOf(server.getUsername(), factory.getPassword(), factory.getDatabase());
     }
 
     @SuppressWarnings({"deprecation", "removal"}) // Spring Data Redis 3 has only the older name of the customizer.
-    private JedisClientConfig configOf(String user, String password, int database, int readTimeoutMs) {
+    private JedisClientConfig configOf(String user, String password, int database) {
         JedisClientConfiguration client = factory.getClientConfiguration();
         var builder = DefaultJedisClientConfig.builder().user(user).password(password).database(database);
         builder.ssl(client.isUseSsl()).connectionTimeoutMillis((int) client.getConnectTimeout().toMillis());
@@ -59,7 +58,7 @@ final class JedisDriver implements Driver {
         client.getSslParameters().ifPresent(builder::sslParameters);
         client.getHostnameVerifier().ifPresent(builder::hostnameVerifier);
         client.getCustomizer().ifPresent(customizer -> customizer.customize(builder));
-        return builder.socketTimeoutMillis(readTimeoutMs).protocol(RedisProtocol.RESP2).build();
+        return builder.socketTimeoutMillis(READ_TIMEOUT_MS).protocol(RedisProtocol.RESP2).build();
     }
 
     @Override
@@ -68,37 +67,25 @@ final class JedisDriver implements Driver {
     }
 
     @Override
+    public RedisSentinelConfiguration sentinels() {
+        return factory.getSentinelConfiguration();
+    }
+
+    @Override
     public Link open(RedisNode address) {
-        return new JedisLink(address);
+        RedisNode node = address != null ? address : new RedisNode(factory.getHostName(), factory.getPort());
+        return new JedisLink(node, config);
+    }
+
+    @Override
+    public Link openSentinel(RedisNode address) {
+        String password = sentinels().getSentinelPassword().map(String::new).orElse(null);
+        return new JedisLink(address, configOf(sentinels().getSentinelUsername(), password, 0));
     }
 
     @Override
     public void close() {
         // The links own all that is open.
-    }
-
-    private HostAndPort resolve(RedisNode address) {
-        if (address != null) {
-            return new HostAndPort(address.getHost(), address.getPort());
-        }
-        RedisSentinelConfiguration sentinels = factory.getSentinelConfiguration();
-        if (sentinels == null) {
-            return new HostAndPort(factory.getHostName(), factory.getPort());
-        }
-        String password = sentinels.getSentinelPassword().map(String::new).orElse(null);
-        JedisClientConfig sentinelConfig = configOf(sentinels.getSentinelUsername(), password, 0, SENTINEL_TIMEOUT_MS);
-        RuntimeException failure = null;
-        for (RedisNode sentinel : sentinels.getSentinels()) {
-            try (var connection = new Connection(resolve(sentinel), sentinelConfig)) {
-                var found = call(connection, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", sentinels.getMaster().getName());
-                if (found.size() == 2) {
-                    return new HostAndPort(Driver.text(found.get(0)), Integer.parseInt(Driver.text(found.get(1))));
-                }
-            } catch (JedisException | ErrorReply error) {
-                failure = error;
-            }
-        }
-        throw new JedisConnectionException("no sentinel names a primary", failure);
     }
 
     @SuppressWarnings("unchecked")
@@ -114,14 +101,16 @@ final class JedisDriver implements Driver {
     }
 
     private final class JedisLink implements Link {
-        private final RedisNode address;
+        private final HostAndPort address;
+        private final JedisClientConfig settings;
         private final Set<Connection> all = ConcurrentHashMap.newKeySet();
         private final Deque<Connection> idle = new ConcurrentLinkedDeque<>();
         private final ThreadPoolExecutor threads = new ThreadPoolExecutor(
                 CONNECTIONS_MAX, CONNECTIONS_MAX, 1, TimeUnit.MINUTES, new LinkedBlockingQueue<>(), Server::newThread);
 
-        JedisLink(RedisNode address) {
-            this.address = address;
+        JedisLink(RedisNode address, JedisClientConfig settings) {
+            this.address = new HostAndPort(address.getHost(), address.getPort());
+            this.settings = settings;
             threads.allowCoreThreadTimeOut(true);
         }
 
@@ -147,7 +136,7 @@ final class JedisDriver implements Driver {
                 }
             }
             requireOpen(null);
-            var opened = new Connection(resolve(address), config);
+            var opened = new Connection(address, settings);
             all.add(opened);
             return runOn(opened, words);
         }

@@ -103,7 +103,7 @@ public final class LarderCacheWriter implements RedisCacheWriter, AutoCloseable 
                 statistics.incPuts(name);
                 return null;
             }
-            byte[] existing = Server.await(loads.read(key, null));
+            byte[] existing = Values.of(Server.await(server.send("GET", key)));
             if (existing != null) {
                 return existing;
             }
@@ -128,7 +128,7 @@ public final class LarderCacheWriter implements RedisCacheWriter, AutoCloseable 
     /** Clearing a whole cache on Larder counts no keys, and returns true. */
     @Override
     public boolean invalidate(String name, byte[] pattern) {
-        return remove(name, Removal.ofPattern(pattern));
+        return remove(name, Removal.ofPattern(name, pattern));
     }
 
     /** Spring Data Redis 3 calls this for {@link #evict}. */
@@ -209,13 +209,9 @@ public final class LarderCacheWriter implements RedisCacheWriter, AutoCloseable 
             countRead(name, copy != null);
             return CompletableFuture.completedFuture(copy);
         }
-        LocalCopies.Keeper keeper = idleTime == null ? copies.begin(name, key, node) : LocalCopies.Keeper.NONE;
-        return loads.read(key, idleTime).handle((value, error) -> {
+        return loads.read(name, key, node, idleTime).handle((value, error) -> {
             if (ErrorReply.unwrap(error) instanceof ErrorReply refusal) {
                 throw refusal;
-            }
-            if (value != null) {
-                keeper.keep(value, -1);
             }
             countRead(name, value != null);
             return value;

@@ -65,12 +65,12 @@ final class Lease implements AutoCloseable {
         }
     }
 
-    /** Reports a failed load. Returns the stored value that may be served instead, or null. */
+    /** Reports a failed load. Returns the value that may be served instead, or null. */
     byte[] fail() {
         try {
             List<Object> reply = Server.await(server.send("CACHE.FAIL", key, token, "GET"));
             hasEnded = true;
-            return reply.isEmpty() ? null : (byte[]) reply.get(0);
+            return Values.of(reply);
         } catch (ErrorReply | Unavailable error) {
             return null;
         }

@@ -17,8 +17,12 @@ import java.util.concurrent.CompletionException;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Executor;
 import java.util.function.Consumer;
+import java.util.function.Supplier;
 import org.springframework.data.redis.connection.RedisClusterConfiguration;
+import org.springframework.data.redis.connection.RedisConfiguration.WithAuthentication;
 import org.springframework.data.redis.connection.RedisNode;
+import org.springframework.data.redis.connection.RedisPassword;
+import org.springframework.data.redis.connection.RedisSentinelConfiguration;
 import org.springframework.data.redis.connection.RedisStandaloneConfiguration;
 import org.springframework.data.redis.connection.lettuce.LettuceConnectionFactory;
 
@@ -28,7 +32,7 @@ final class LettuceDriver implements Driver {
 
     private final LettuceConnectionFactory factory;
     private final Executor executor;
-    /** Spring applies the application's settings to each node of a cluster. */
+    /** Spring applies the application's settings to each node that is found. */
     private final Map<RedisNode, LettuceConnectionFactory> nodeFactories = new ConcurrentHashMap<>();
 
     LettuceDriver(LettuceConnectionFactory factory, Executor executor) {
@@ -42,8 +46,23 @@ final class LettuceDriver implements Driver {
     }
 
     @Override
+    public RedisSentinelConfiguration sentinels() {
+        return factory.getSentinelConfiguration();
+    }
+
+    @Override
     public Link open(RedisNode address) {
-        return new LettuceLink(CompletableFuture.supplyAsync(() -> clientOf(address).connect(CODEC), executor));
+        if (address == null) {
+            return connect(() -> factory);
+        }
+        WithAuthentication login = cluster() != null ? cluster() : sentinels();
+        return connect(() -> factoryOf(address, login.getUsername(), login.getPassword(), factory.getDatabase()));
+    }
+
+    @Override
+    public Link openSentinel(RedisNode address) {
+        RedisSentinelConfiguration login = sentinels();
+        return connect(() -> factoryOf(address, login.getSentinelUsername(), login.getSentinelPassword(), 0));
     }
 
     @Override
@@ -51,16 +70,21 @@ final class LettuceDriver implements Driver {
         nodeFactories.values().forEach(LettuceConnectionFactory::destroy);
     }
 
-    private RedisClient clientOf(RedisNode address) {
-        LettuceConnectionFactory chosen = address == null ? factory : nodeFactories.computeIfAbsent(address, node -> {
+    private Link connect(Supplier<LettuceConnectionFactory> source) {
+        return new LettuceLink(CompletableFuture.supplyAsync(
+                () -> ((RedisClient) source.get().getRequiredNativeClient()).connect(CODEC), executor));
+    }
+
+    private LettuceConnectionFactory factoryOf(RedisNode address, String user, RedisPassword password, int database) {
+        return nodeFactories.computeIfAbsent(address, node -> {
             var server = new RedisStandaloneConfiguration(node.getHost(), node.getPort());
-            server.setUsername(cluster().getUsername());
-            server.setPassword(cluster().getPassword());
+            server.setUsername(user);
+            server.setPassword(password);
+            server.setDatabase(database);
             var created = new LettuceConnectionFactory(server, factory.getClientConfiguration());
             created.start();
             return created;
         });
-        return (RedisClient) chosen.getRequiredNativeClient();
     }
 
     private record Keyword(String name) implements ProtocolKeyword {

@@ -44,6 +44,10 @@ final class Loads {
         static Lookup of(Status status) {
             return new Lookup(status, null, 0);
         }
+
+        static Lookup served(byte[] value) {
+            return new Lookup(Status.SERVED, value, 0);
+        }
     }
 
     /** Its result is null if the load has failed. */
@@ -145,76 +149,83 @@ final class Loads {
         if (node == null) {
             return Lookup.of(Status.DOWN);
         }
-        // Renewing a TTL invalidates the copies.
-        LocalCopies.Keeper keeper = call.renewsTtl ? LocalCopies.Keeper.NONE : copies.begin(call.cache, call.key, node);
         try {
             if (!node.isPlain()) {
                 try {
-                    return requestLease(call, node, keeper);
+                    return Server.await(call.renewsTtl ? requestLease(call, node)
+                            : copies.share(call.cache, call.key, node, () -> requestLease(call, node), Lookup::served));
                 } catch (ErrorReply error) {
                     if (!error.isUnsupported()) {
                         throw error;
                     }
                 }
             }
-            return readPlain(call, node, keeper);
+            return readPlain(call, node);
         } catch (Unavailable error) {
             return Lookup.of(Status.DOWN);
         }
     }
 
-    private Lookup readPlain(Call call, Node node, LocalCopies.Keeper keeper) {
+    private Lookup readPlain(Call call, Node node) {
         // This throws if it is the key that is forbidden.
-        byte[] value = Server.await(read(call.key, call.renewsTtl ? call.ttl : null));
+        byte[] value = Server.await(read(call.cache, call.key, node, call.renewsTtl ? call.ttl : null));
         if (!node.isPlain()) {
             node.plainUntil = System.nanoTime() + PLAIN_NANOS;
             server.warnOnce("CACHE.GET is unknown or forbidden: each JVM loads a missing key for itself");
         }
-        if (value == null) {
-            return Lookup.of(Status.PLAIN);
-        }
-        keeper.keep(value, -1);
-        return new Lookup(Status.SERVED, value, 0);
+        return value == null ? Lookup.of(Status.PLAIN) : Lookup.served(value);
     }
 
-    /** What Spring sends for a read without a loader. A TTL is renewed. */
-    CompletableFuture<byte[]> read(byte[] key, Duration ttl) {
-        var reply = ttl == null ? server.send("GET", key) : server.send("GETEX", key, "PX", millis(ttl));
-        return reply.thenApply(elements -> elements.isEmpty() ? null : Values.unescape((byte[]) elements.get(0)));
+    /** A read without a loader. Renewing a time-to-idle would invalidate a copy, so such a read makes none. */
+    CompletableFuture<byte[]> read(String cache, byte[] key, Node node, Duration idleTime) {
+        if (idleTime != null) {
+            return server.send("GETEX", key, "PX", millis(idleTime)).thenApply(Values::of);
+        }
+        return copies.share(cache, key, node, () -> readAndCopy(cache, key, node), copy -> copy);
+    }
+
+    private CompletableFuture<byte[]> readAndCopy(String cache, byte[] key, Node node) {
+        LocalCopies.Keeper keeper = copies.begin(cache, key, node);
+        return server.send("GET", key).thenApply(Values::of).thenCompose(value -> {
+            if (value == null || keeper == LocalCopies.Keeper.NONE) {
+                return CompletableFuture.completedFuture(value);
+            }
+            return server.send("PTTL", key).handle((reply, error) -> {
+                if (error == null && (Long) reply.get(0) >= -1) {
+                    keeper.keep(value, (Long) reply.get(0));
+                }
+                return value;
+            });
+        });
     }
 
     static long millis(Duration time) {
         return Math.max(time.toMillis(), 1);
     }
 
-    private Lookup requestLease(Call call, Node node, LocalCopies.Keeper keeper) {
+    private CompletableFuture<Lookup> requestLease(Call call, Node node) {
+        LocalCopies.Keeper keeper = call.renewsTtl ? LocalCopies.Keeper.NONE : copies.begin(call.cache, call.key, node);
         long leaseMs = node.canRenew ? Lease.TIME_MS : Math.min(millis(properties.loadMax()), LEASE_MS_MAX);
-        List<Object> reply = Server.await(server.send("CACHE.GET", call.key, "LEASE", leaseMs));
-        byte[] value = Values.unescape((byte[]) Driver.field(reply, "value"));
-        String status = Driver.text(Driver.field(reply, "status"));
-        switch (status) {
-            case "hit", "negative" -> {
-                value = value == null ? Values.NULL : value;
+        return server.send("CACHE.GET", call.key, "LEASE", leaseMs).thenApply(reply -> {
+            byte[] stored = (byte[]) Driver.field(reply, "value");
+            byte[] value = stored == null ? Values.NULL : Values.unescape(stored);
+            String status = Driver.text(Driver.field(reply, "status"));
+            if (status.equals("hit") || status.equals("negative")) {
                 keeper.keep(value, (Long) Driver.field(reply, "ttl"));
-                if (call.renewsTtl && status.equals("hit")) {
-                    server.send("PEXPIRE", call.key, millis(call.ttl));
-                }
-                return new Lookup(Status.SERVED, value, 0);
             }
-            case "stale" -> {
-                return new Lookup(Status.SERVED, value == null ? Values.NULL : value, 0);
+            if (status.equals("hit") && call.renewsTtl) {
+                server.send("PEXPIRE", call.key, millis(call.ttl));
             }
-            case "lease" -> {
-                return new Lookup(Status.LEASE, null, (Long) Driver.field(reply, "token"));
-            }
-            case "wait" -> {
-                return Lookup.of(Status.WAIT);
-            }
-            default -> {
+            if (status.equals("miss")) {
                 leaveReplica(node, call.key);
-                return Lookup.of(Status.MISS);
             }
-        }
+            return switch (status) {
+                case "hit", "negative", "stale" -> Lookup.served(value);
+                case "lease" -> new Lookup(Status.LEASE, null, (Long) Driver.field(reply, "token"));
+                case "wait" -> Lookup.of(Status.WAIT);
+                default -> Lookup.of(Status.MISS);
+            };
+        });
     }
 
     /** A replica grants no leases. A new connection to the same address may reach its primary. */
@@ -254,7 +265,7 @@ final class Loads {
                     throw error;
                 }
                 server.report(error);
-                return Values.unescape(stale);
+                return stale;
             }
             List<Object> arguments = withExpiry(call, value);
             if (Arrays.equals(value, Values.NULL)) {

@@ -137,8 +137,7 @@ final class Node {
     }
 
     private void trip(Request failed, Throwable cause) {
-        String message = "the cache server " + (address == null ? "" : address + " ") + "is down: " + cause;
-        var started = new Unavailable(message, cause, System.nanoTime());
+        var started = new Unavailable(this + " is down: " + Server.reasonOf(cause), cause, System.nanoTime());
         if (disconnect(failed, started)) {
             server.report(started);
             probe(failed.key);
@@ -182,6 +181,7 @@ final class Node {
                     readableAt = System.nanoTime() + GRACE_NANOS;
                     outage = null;
                 }
+                Server.LOG.info(this + (isUp ? " answers again" : " has been replaced"));
             } else {
                 server.timer.schedule(() -> probe(key), PROBE_INTERVAL_MS, TimeUnit.MILLISECONDS);
             }
@@ -197,6 +197,11 @@ final class Node {
         if (old != null) {
             old.close();
         }
+    }
+
+    @Override
+    public String toString() {
+        return "the cache server" + (address == null ? "" : " " + address);
     }
 
     void close() {

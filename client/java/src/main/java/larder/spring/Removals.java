@@ -162,7 +162,7 @@ final class Removals {
     /** A node of a cluster answers only after every shard has, which must not hold up the reads of its own keys. */
     private CompletableFuture<?> clearPrefix(List<Node> primaries, byte[] prefix) {
         Node node = primaries.stream().filter(Node::isDown).findAny().orElse(primaries.get(0));
-        if (node.address == null || node.isDown()) {
+        if (!server.isCluster || node.isDown()) {
             return node.send(prefix, "CACHE.CLEAR", prefix);
         }
         return server.once(node.address, CLEAR_MS_MAX, "CACHE.CLEAR", prefix);

@@ -18,6 +18,7 @@ import java.util.concurrent.atomic.AtomicInteger;
 import larder.spring.Driver.Link;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
+import org.springframework.core.NestedExceptionUtils;
 import org.springframework.data.redis.connection.ClusterSlotHashUtil;
 import org.springframework.data.redis.connection.RedisClusterNode;
 import org.springframework.data.redis.connection.RedisConnectionFactory;
@@ -25,15 +26,16 @@ import org.springframework.data.redis.connection.RedisNode;
 import org.springframework.data.redis.connection.convert.Converters;
 
 /**
- * Sends each command to the node of its key. It keeps its own map of a cluster, because the drivers wait for a silent
- * node, by default for a minute, before they accept a new one.
+ * Sends each command to the node of its key. It finds the primaries itself, because the drivers wait for a silent
+ * node, by default for a minute, before they accept a new one. The last known primaries serve while nobody answers.
  */
 final class Server {
     static final Log LOG = LogFactory.getLog(LarderCacheWriter.class);
     private static final int REDIRECTS_MAX = 5;
     private static final int WARNINGS_MAX = 100;
     private static final long REFRESH_INTERVAL_MS = 5000;
-    private static final long OUTAGE_REFRESH_INTERVAL_MS = 200;
+    private static final long MOVE_REFRESH_INTERVAL_MS = 1000;
+    private static final long URGENT_REFRESH_INTERVAL_MS = 200;
     private static final long START_MS_MAX = 3000;
     private static final long REPORT_INTERVAL_NANOS = TimeUnit.SECONDS.toNanos(1);
 
@@ -41,24 +43,29 @@ final class Server {
     /** Never shut down, since closing connections needs it. Its threads end by themselves. */
     final ExecutorService executor = Executors.newCachedThreadPool(Server::newThread);
     final Driver driver;
+    final boolean isCluster;
 
     private final long timeoutMs;
     private final long startedAt = System.nanoTime();
-    /** The only node outside a cluster. */
-    private final Node single;
+    private final Sentinels sentinels;
     private final Map<RedisNode, Node> nodes = new ConcurrentHashMap<>();
     private final AtomicInteger nextSeed = new AtomicInteger();
     private final Map<Class<?>, Long> reportedAt = new ConcurrentHashMap<>();
     private final Set<String> warnings = ConcurrentHashMap.newKeySet();
+    /** The primary outside a cluster. */
+    private volatile Node single;
     private volatile Node[] owners = new Node[ClusterSlotHashUtil.SLOT_COUNT];
     private volatile CompletableFuture<?> refresh = CompletableFuture.completedFuture(null);
     private volatile long refreshedAt;
+    private volatile boolean mayHaveMoved;
 
     /** Connects, so that the time for loading classes is not taken for silence. The server may be down. */
     Server(RedisConnectionFactory factory, LarderCacheProperties properties) {
         driver = Driver.of(factory, executor);
         timeoutMs = properties.serverTimeout().toMillis();
-        single = driver.cluster() == null ? new Node(this, null) : null;
+        isCluster = driver.cluster() != null;
+        sentinels = driver.sentinels() == null ? null : new Sentinels(driver);
+        single = isCluster || sentinels != null ? null : new Node(this, null);
         timer.setRemoveOnCancelPolicy(true);
         timer.setRejectedExecutionHandler(new ScheduledThreadPoolExecutor.DiscardPolicy());
         try {
@@ -91,13 +98,13 @@ final class Server {
         }
     }
 
-    /** Null if a cluster has no known primary for the key. */
+    /** Null if no primary is known for the key. */
     Node nodeOf(byte[] key) {
-        return single != null ? single : owners[ClusterSlotHashUtil.calculateSlot(key)];
+        return isCluster ? owners[ClusterSlotHashUtil.calculateSlot(key)] : single;
     }
 
     List<Node> primaries() {
-        return single != null ? List.of(single) : Arrays.stream(owners).filter(Objects::nonNull).distinct().toList();
+        return Arrays.stream(isCluster ? owners : new Node[] {single}).filter(Objects::nonNull).distinct().toList();
     }
 
     /** Runs a command on the node of its first argument. It fails with {@link ErrorReply} or {@link Unavailable}. */
@@ -110,7 +117,7 @@ final class Server {
         if (node == null || redirects == 0) {
             return CompletableFuture.failedFuture(unknownPrimary());
         }
-        return single != null ? node.send(key, words) : node.send(key, words).exceptionallyCompose(error -> {
+        return !isCluster ? node.send(key, words) : node.send(key, words).exceptionallyCompose(error -> {
             if (!(ErrorReply.unwrap(error) instanceof ErrorReply reply) || !reply.code().matches("MOVED|ASK")) {
                 return CompletableFuture.failedFuture(error);
             }
@@ -147,7 +154,7 @@ final class Server {
                 throw (RuntimeException) cause;
             }
             if (cause != null) {
-                String reason = cause instanceof TimeoutException ? "no reply in " + limitMs + " ms" : cause.toString();
+                String reason = cause instanceof TimeoutException ? "no reply in " + limitMs + " ms" : reasonOf(cause);
                 throw new Unavailable("the cache server is down: " + reason, cause, sentAt);
             }
             return elements;
@@ -158,25 +165,43 @@ final class Server {
         return nodes.computeIfAbsent(address, known -> new Node(this, known));
     }
 
+    /** Makes the next look at the cluster come sooner. */
+    void expectMoves() {
+        mayHaveMoved = true;
+    }
+
     private void tick(long tickMs) {
-        if (single != null) {
+        if (!isCluster && sentinels == null) {
             single.tick(tickMs);
             return;
         }
-        boolean isDegraded = owners[0] == null;
+        // After a planned failover, the old primary accepts evictions for seconds, and they are lost with it.
+        boolean isUrgent = sentinels != null || owners[0] == null;
         for (Node node : nodes.values()) {
             node.tick(tickMs);
-            isDegraded |= node.isDown();
+            isUrgent |= node.isDown();
         }
         long ageMs = TimeUnit.NANOSECONDS.toMillis(System.nanoTime() - refreshedAt);
-        if (refresh.isDone() && ageMs >= (isDegraded ? OUTAGE_REFRESH_INTERVAL_MS : REFRESH_INTERVAL_MS)) {
+        long calmIntervalMs = mayHaveMoved ? MOVE_REFRESH_INTERVAL_MS : REFRESH_INTERVAL_MS;
+        if (refresh.isDone() && ageMs >= (isUrgent ? URGENT_REFRESH_INTERVAL_MS : calmIntervalMs)) {
+            mayHaveMoved = false;
             refresh = refresh(2 * timeoutMs);
         }
     }
 
-    /** Asks the known nodes in turn, and the configured ones if none of those is up. */
     private CompletableFuture<?> refresh(long limitMs) {
         refreshedAt = System.nanoTime();
+        CompletableFuture<?> found = isCluster
+                ? askCluster(limitMs) : sentinels.findPrimary(limitMs).thenAccept(primary -> single = nodeAt(primary));
+        return found.whenComplete((done, error) -> {
+            if (error != null && primaries().isEmpty()) {
+                report(new Unavailable("no primary of the cache is known: " + reasonOf(error), error, startedAt));
+            }
+        });
+    }
+
+    /** Asks the known nodes in turn, and the configured ones if none of those is up. */
+    private CompletableFuture<?> askCluster(long limitMs) {
         var seeds = new ArrayList<>(primaries().stream().filter(node -> !node.isDown()).map(up -> up.address).toList());
         if (seeds.isEmpty()) {
             seeds.addAll(driver.cluster().getClusterNodes());
@@ -193,11 +218,12 @@ final class Server {
                 }
             }
             owners = found;
-        }).whenComplete((done, error) -> {
-            if (error != null && owners[0] == null) {
-                report(error);
-            }
         });
+    }
+
+    /** A driver's own message may hide a wrong password. */
+    static String reasonOf(Throwable error) {
+        return NestedExceptionUtils.getMostSpecificCause(error).toString();
     }
 
     /** Logs an error that no caller sees, at most once a second for each kind. */
@@ -225,6 +251,9 @@ final class Server {
         timer.shutdownNow();
         primaries().forEach(Node::close);
         nodes.values().forEach(Node::close);
+        if (sentinels != null) {
+            sentinels.close();
+        }
         driver.close();
     }
 }

@@ -2,6 +2,7 @@ package larder.spring;
 
 import java.nio.charset.StandardCharsets;
 import java.util.Arrays;
+import java.util.List;
 import org.springframework.cache.support.NullValue;
 import org.springframework.data.redis.serializer.RedisSerializer;
 
@@ -25,10 +26,14 @@ final class Values {
         return stored;
     }
 
-    /** Null stays null. */
+    /** The value in a reply, or null. */
+    static byte[] of(List<Object> reply) {
+        return reply.isEmpty() || reply.get(0) == null ? null : unescape((byte[]) reply.get(0));
+    }
+
     static byte[] unescape(byte[] stored) {
-        if (stored == null || Arrays.equals(stored, ABSENT)) {
-            return stored == null ? null : NULL;
+        if (Arrays.equals(stored, ABSENT)) {
+            return NULL;
         }
         int length = stored.length - ESCAPE.length;
         return hasAt(stored, length, ESCAPE) && needsEscape(stored, length) ? Arrays.copyOf(stored, length) : stored;

@@ -22,7 +22,7 @@ import org.springframework.context.ConfigurableApplicationContext;
 
 /** A Spring Boot application for tests/contract/README.md. Given ports, it opens its cache at once, with defaults. */
 public final class App {
-    private static final int READERS = 8;
+    private static final int READERS = 100;
     /** Times without a unit are milliseconds in Spring too. */
     private static final Map<String, String> PROPERTIES = Map.of(
             "ttl", "shop.ttl",
