@@ -88,7 +88,7 @@ class Cache(Settings[redis.Redis | redis.RedisCluster]):
     def get_or_load_many(
         self,
         ids: Iterable[K],
-        loader: Callable[[list[K]], Mapping[K, Loaded[T]]],
+        loader: Callable[[list[K]], Mapping[K, Loaded[T] | None]],
         *,
         key: Callable[[K], str] = str,
         ttl: float | None = None,
@@ -98,7 +98,7 @@ class Cache(Settings[redis.Redis | redis.RedisCluster]):
     def get_or_load_many(
         self,
         ids: Iterable[K],
-        loader: Callable[[list[K]], Mapping[K, T]],
+        loader: Callable[[list[K]], Mapping[K, T | None]],
         *,
         key: Callable[[K], str] = str,
         ttl: float | None = None,
@@ -205,7 +205,7 @@ class AsyncCache(Settings[redis.asyncio.Redis | redis.asyncio.RedisCluster]):
     async def get_or_load_many(
         self,
         ids: Iterable[K],
-        loader: Callable[[list[K]], Awaitable[Mapping[K, Loaded[T]]]],
+        loader: Callable[[list[K]], Awaitable[Mapping[K, Loaded[T] | None]]],
         *,
         key: Callable[[K], str] = str,
         ttl: float | None = None,
@@ -215,7 +215,7 @@ class AsyncCache(Settings[redis.asyncio.Redis | redis.asyncio.RedisCluster]):
     async def get_or_load_many(
         self,
         ids: Iterable[K],
-        loader: Callable[[list[K]], Awaitable[Mapping[K, T]]],
+        loader: Callable[[list[K]], Awaitable[Mapping[K, T | None]]],
         *,
         key: Callable[[K], str] = str,
         ttl: float | None = None,

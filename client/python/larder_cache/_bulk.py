@@ -26,18 +26,34 @@ class BulkLoad:
         self.impatient: set[Any] = set()
 
     async def run(self) -> dict[Any, Any]:
-        for name, request in self.requests.items():
-            if (value := self.core.local_value(request)) is not UNUSABLE:
-                self.values[name] = value
+        self._take_copies()
         is_first = True
-        while names := [name for name in self.requests if name not in self.values]:
-            replies = await self.caller.shield(self._ask(names), self._abandon)
+        while missing := list(self._missing().values()):
+            cache = missing[0].cache
+            if cache.local_bytes:
+                keys = [request.key for request in missing]
+                replies = await self.core.copies_of(cache).share(self.caller, keys, self._fetch)
+            else:
+                replies = await self._fetch(False)
             if is_first:
                 for name, reply in replies.items():
                     self.core.count_lookup(self.requests[name].cache, reply)
             is_first = False
             await self._advance(replies)
         return {name: self.values[name] for name in self.requests if self.values[name] is not None}
+
+    def _missing(self) -> dict[Any, Request]:
+        return {name: request for name, request in self.requests.items() if name not in self.values}
+
+    def _take_copies(self) -> None:
+        for name, request in self._missing().items():
+            if (value := self.core.local_value(request)) is not UNUSABLE:
+                self.values[name] = value
+
+    async def _fetch(self, may_have_copies: bool) -> dict[Any, Reply]:
+        if may_have_copies:
+            self._take_copies()
+        return await self.caller.shield(self._ask(list(self._missing())), self._abandon)
 
     def _abandon(self, replies: dict[Any, Reply]) -> None:
         for name, reply in replies.items():

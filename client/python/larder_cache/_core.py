@@ -226,7 +226,7 @@ class Core:
         if reply.status in (b"stale", b"down"):
             self.count(cache, "stale" if reply.status == b"stale" else "server_errors")
 
-    def _copies_of(self, cache: Settings[Any]) -> "LocalCopies":
+    def copies_of(self, cache: Settings[Any]) -> "LocalCopies":
         name = (cache.prefix, cache.local_bytes, cache.local_age)
         if name not in self.copies:
             from ._local import LocalCopies  # Other applications need not import cachetools.
@@ -236,7 +236,7 @@ class Core:
 
     def local_value(self, request: Request) -> Any:
         cache = request.cache
-        data = self._copies_of(cache).get(request.key) if cache.local_bytes else None
+        data = self.copies_of(cache).get(request.key) if cache.local_bytes else None
         if data is None or (value := self.usable(cache, data)) is UNUSABLE:
             return UNUSABLE
         self.count(cache, "local_hits")
@@ -244,7 +244,7 @@ class Core:
 
     def begin_copy(self, request: Request) -> Any:
         """Must precede the request whose reply goes to `keep_copies`."""
-        return self._copies_of(request.cache).begin(request.key) if request.cache.local_bytes else None
+        return self.copies_of(request.cache).begin(request.key) if request.cache.local_bytes else None
 
     async def keep_copies(self, reads: Iterable[tuple[Request, Any, Reply]]) -> None:
         hits = [(request, ticket, reply) for request, ticket, reply in reads if ticket and reply.status in FRESH]
@@ -254,7 +254,7 @@ class Core:
             fresh_ms = ttls.get(request.key, reply.fresh_ms)
             if isinstance(fresh_ms, int) and fresh_ms >= -1:
                 data = ABSENT if reply.data is None else reply.data
-                self._copies_of(request.cache).keep(request.key, ticket, data, fresh_ms)
+                self.copies_of(request.cache).keep(request.key, ticket, data, fresh_ms)
 
     def _drop_copies(self, keys: tuple[bytes, ...] | None) -> None:
         for copies in [*self.copies.values()]:
@@ -273,15 +273,16 @@ class Core:
                 await self.keep_copies([(request, ticket, reply)])
             return reply
 
-        def fetch() -> Work[Reply]:
-            return caller.shield(ask(), lambda got: self.abandon(key, got.token))
+        async def fetch(may_have_copy: bool) -> Reply:
+            if may_have_copy and (data := self.copies_of(cache).get(key)) is not None:
+                return Reply(b"hit", data)
+            return await caller.shield(ask(), lambda got: self.abandon(key, got.token))
 
         if self.is_bypassed(request):
             return Reply(b"down")
         if not cache.local_bytes or mode == "REFRESH":
-            return await fetch()
-        found = await self._copies_of(cache).share(caller, key, fetch)
-        return found if isinstance(found, Reply) else Reply(b"hit", found)
+            return await fetch(False)
+        return await self.copies_of(cache).share(caller, [key], fetch)
 
     async def peek(self, caller: Runtime, request: Request, default: Any) -> Any:
         if (value := self.local_value(request)) is not UNUSABLE:

@@ -82,22 +82,29 @@ class LocalCopies:
     def _address(self, key: bytes) -> Address:
         return self.server.shard(key) if self.server.routes else None
 
-    async def share(self, caller: Runtime, key: bytes, fetch: Callable[[], Work[T]]) -> T | bytes:
-        """Fetches a key, unless another caller is doing so and leaves a copy."""
+    async def share(self, caller: Runtime, keys: list[bytes], fetch: Callable[[bool], Work[T]]) -> T:
+        """Runs `fetch` after the running fetches of the keys. It learns whether there were any, which leave copies."""
         own = Signal()
-        running = self.fetches.setdefault(key, own)
-        if running is not own:
-            await caller.wait(running, self.server.timeout)
-            data = self.get(key)
-            return await fetch() if data is None else data
+        with self.lock:
+            running = {self.fetches[key] for key in keys if key in self.fetches}
+            if not running:
+                self.fetches.update(dict.fromkeys(keys, own))
+        if running:
+            deadline = monotonic() + self.server.timeout
+            for signal in running:
+                await caller.wait(signal, deadline - monotonic())
+            return await fetch(True)
         try:
             if self.server.routes and not self.server.owners:
                 await self.server.find_owners()
-            if (first_attempt := self._track(key)) and not first_attempt.done():
-                await caller.wait(first_attempt, self.server.timeout)
-            return await fetch()
+            for first_attempt in {self._track(key) for key in keys}:
+                if first_attempt and not first_attempt.done():
+                    await caller.wait(first_attempt, self.server.timeout)
+            return await fetch(False)
         finally:
-            del self.fetches[key]
+            with self.lock:
+                for key in keys:
+                    del self.fetches[key]
             own.set_result(None)
 
     def _track(self, key: bytes) -> Signal | None:

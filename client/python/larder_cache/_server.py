@@ -89,6 +89,7 @@ class Server:
         else:
             self.template = client.connection_pool
         self.connection_class = self.template.connection_class
+        self.connections_max = min(self.template.max_connections, CONNECTIONS_MAX)
         self.sentinel: Any = getattr(self.template, "sentinel_manager", None)
         if self.sentinel:
             if not self.template.is_master:
@@ -106,6 +107,7 @@ class Server:
         """Forgets all that belongs to another process or event loop."""
         self.lock = threading.RLock()
         self.pools: dict[Address, tuple[Any, list[Any]]] = {}
+        self.lookup_permits: dict[Address, Any] = {}
         self.outages: dict[Address, float] = {}
         self.discovery: Signal | None = None
         self.refresh_at = 0.0
@@ -162,8 +164,10 @@ class Server:
         return outcomes
 
     async def find_owners(self) -> None:
+        # Unlike a cluster's node, a primary that Sentinel has replaced may go on answering.
+        was_idle = self.sentinel and monotonic() > self.refresh_at + 1
         discovery = self.refresh()
-        if not self.owners:
+        if not self.owners or was_idle:
             await self.runtime.wait(discovery, self.timeout)
 
     def trip(self, shard: Address, key: bytes, since: float, cause: Exception) -> None:
@@ -201,8 +205,21 @@ class Server:
         raise exceptions.ConnectionError("no primary is known for the key")
 
     async def _send(self, address: Address, commands: list[Command], key: bytes | None) -> Any:
+        if commands[-1][0] != "CACHE.GET":
+            return await self._send_on_pool(address, commands, key)
+        # A herd's lookups queue here, so that the fill which ends it finds a connection.
+        permits = self.lookup_permits.get(address) or self.lookup_permits.setdefault(
+            address, self.runtime.semaphore(self.connections_max - self.connections_max // 8)
+        )
+        await self.runtime.resolve(permits.acquire())
+        try:
+            return await self._send_on_pool(address, commands, key)
+        finally:
+            permits.release()
+
+    async def _send_on_pool(self, address: Address, commands: list[Command], key: bytes | None) -> Any:
         permits, idle = self.pools.get(address) or self.pools.setdefault(
-            address, (self.runtime.semaphore(min(self.template.max_connections, CONNECTIONS_MAX)), [])
+            address, (self.runtime.semaphore(self.connections_max), [])
         )
         await self.runtime.resolve(permits.acquire())
         try:

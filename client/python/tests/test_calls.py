@@ -122,6 +122,33 @@ def test_local_copies_stay_within_their_size_and_their_ttl(node, new_cache):
     until(lambda: cache.get("brief") is None)
 
 
+def test_concurrent_pages_fetch_each_copy_once(node):
+    cache = AsyncCache(redis.asyncio.Redis(host=HOST, port=node.port), local_bytes=100_000, local_age=600, **PATIENT)
+    node.client.mset({str(id): id for id in range(20)})
+
+    async def main():
+        pages = await asyncio.gather(*(cache.get_or_load_many(range(20), never) for _ in range(100)))
+        assert pages == [{id: id for id in range(20)}] * 100
+        await cache.aclose()
+
+    asyncio.run(main())
+    assert node.calls("cache.get") == 20
+
+
+def test_a_fill_passes_the_lookups_of_its_herd(node):
+    cache = AsyncCache(redis.asyncio.Redis(host=HOST, port=node.port), **PATIENT)
+
+    async def load():
+        return 1
+
+    async def main():
+        assert set(await asyncio.gather(*(cache.get_or_load("k", load) for _ in range(2000)))) == {1}
+        await cache.aclose()
+
+    asyncio.run(main())
+    assert cache.stats().hits > 1000
+
+
 def test_local_copies_that_would_miss_invalidations_are_refused(cluster, new_cache):
     errors = []
     cache = new_cache(cluster[0], local_bytes=10_000, on_error=errors.append)

@@ -15,6 +15,7 @@ def blocking(cache: Cache) -> None:
     assert_type(cache.get_or_load("k", lambda: find(1)), str | None)
     assert_type(cache.get_or_load_many([1], lambda ids: {id: "v" for id in ids}), dict[int, str])
     assert_type(cache.get_or_load_many([1], lambda ids: {id: Loaded("v") for id in ids}), dict[int, str])
+    assert_type(cache.get_or_load_many([1], lambda ids: {id: find(id) for id in ids}), dict[int, str])
     assert_type(cache.cached("k:{id}")(find)(1), str | None)
 
 
