@@ -6,7 +6,7 @@ from pathlib import Path
 
 from app_process import Process
 from children import Children, wait_for
-from larder_cluster import Node
+from larder_cluster import Node, free_ports
 from steps import eventually
 
 
@@ -55,7 +55,14 @@ async def check_sentinel(jvm: Process, larder: Path, redis: Path) -> None:
         wait_for("the replica is in sync", lambda: "master_link_status:up" in new.ask("INFO", "replication"))
         children.start("sentinel", sentinel.program, config, "--sentinel", end_signal=signal.SIGKILL)
         wait_for("the sentinel answers", lambda: sentinel.ask("PING") == "PONG")
-        settings = ["spring.data.redis.sentinel.master=c", f"spring.data.redis.sentinel.nodes={old.host}:{port}"]
+        # The first sentinel has missed an earlier failover.
+        outdated, gone = free_ports(2)
+        config = children.folder / "outdated.conf"
+        config.write_text(f"bind {old.host}\nport {outdated}\nsentinel monitor c {old.host} {gone} 2\n")
+        children.start("outdated", sentinel.program, config, "--sentinel", end_signal=signal.SIGKILL)
+        children.wait_for_line("outdated", "monitor master")
+        nodes = f"{old.host}:{outdated},{old.host}:{port}"
+        settings = ["spring.data.redis.sentinel.master=c", f"spring.data.redis.sentinel.nodes={nodes}"]
         assert await jvm.call("open", old.port, *settings) == "ok"
         await caches_on(jvm, old, "k")
 

@@ -6,7 +6,7 @@ import java.util.concurrent.TimeUnit;
 import larder.spring.Driver.Link;
 import org.springframework.data.redis.connection.RedisNode;
 
-/** Asks one sentinel for the primary until it fails, and then the next. It has one question at a time. */
+/** Asks one sentinel for the primary until its link is closed, and then the next. It has one question at a time. */
 final class Sentinels {
     private final Driver driver;
     private final List<RedisNode> addresses;
@@ -29,11 +29,7 @@ final class Sentinels {
                 throw new ErrorReply("ERR the sentinel knows no primary called " + name);
             }
             return new RedisNode(Driver.text(reply.get(0)), Integer.parseInt(Driver.text(reply.get(1))));
-        }).orTimeout(limitMs, TimeUnit.MILLISECONDS).whenComplete((primary, error) -> {
-            if (error != null) {
-                close();
-            }
-        });
+        }).orTimeout(limitMs, TimeUnit.MILLISECONDS);
     }
 
     void close() {

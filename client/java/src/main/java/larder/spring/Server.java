@@ -191,11 +191,31 @@ final class Server {
 
     private CompletableFuture<?> refresh(long limitMs) {
         refreshedAt = System.nanoTime();
-        CompletableFuture<?> found = isCluster
-                ? askCluster(limitMs) : sentinels.findPrimary(limitMs).thenAccept(primary -> single = nodeAt(primary));
+        CompletableFuture<?> found = isCluster ? askCluster(limitMs) : askSentinel(limitMs);
         return found.whenComplete((done, error) -> {
-            if (error != null && primaries().isEmpty()) {
+            // At the start, the next address may still answer.
+            boolean hasStarted = TimeUnit.NANOSECONDS.toMillis(System.nanoTime() - startedAt) > START_MS_MAX;
+            if (error != null && hasStarted && primaries().isEmpty()) {
                 report(new Unavailable("no primary of the cache is known: " + reasonOf(error), error, startedAt));
+            }
+        });
+    }
+
+    /** A sentinel may have missed a failover. So its primary must answer as one, or the next sentinel is asked. */
+    private CompletableFuture<?> askSentinel(long limitMs) {
+        return sentinels.findPrimary(limitMs).thenCompose(address -> {
+            if (single != null && address.equals(single.address) && !single.isDown()) {
+                return CompletableFuture.completedFuture(null);
+            }
+            return once(address, limitMs, "HELLO").thenAccept(hello -> {
+                if (!Driver.text(Driver.field(hello, "role")).equals("master")) {
+                    throw new ErrorReply("ERR the sentinel names " + address + ", which is a replica");
+                }
+                single = nodeAt(address);
+            });
+        }).whenComplete((done, error) -> {
+            if (error != null) {
+                sentinels.close();
             }
         });
     }
