@@ -150,30 +150,33 @@ final class Loads {
             return Lookup.of(Status.DOWN);
         }
         try {
-            if (!node.isPlain()) {
-                try {
-                    return Server.await(call.renewsTtl ? requestLease(call, node)
-                            : copies.share(call.cache, call.key, node, () -> requestLease(call, node), Lookup::served));
-                } catch (ErrorReply error) {
-                    if (!error.isUnsupported()) {
-                        throw error;
-                    }
-                }
-            }
-            return readPlain(call, node);
+            return Server.await(call.renewsTtl ? ask(call, node)
+                    : copies.share(call.cache, call.key, node, () -> ask(call, node), Lookup::served));
         } catch (Unavailable error) {
             return Lookup.of(Status.DOWN);
         }
     }
 
-    private Lookup readPlain(Call call, Node node) {
-        // This throws if it is the key that is forbidden.
-        byte[] value = Server.await(read(call.cache, call.key, node, call.renewsTtl ? call.ttl : null));
-        if (!node.isPlain()) {
-            node.plainUntil = System.nanoTime() + PLAIN_NANOS;
-            server.warnOnce("CACHE.GET is unknown or forbidden: each JVM loads a missing key for itself");
+    private CompletableFuture<Lookup> ask(Call call, Node node) {
+        if (node.isPlain()) {
+            return readPlain(call, node);
         }
-        return value == null ? Lookup.of(Status.PLAIN) : Lookup.served(value);
+        return requestLease(call, node).exceptionallyCompose(error ->
+                ErrorReply.unwrap(error) instanceof ErrorReply reply && reply.isUnsupported()
+                        ? readPlain(call, node) : CompletableFuture.failedFuture(error));
+    }
+
+    /** It fails if it is the key that is forbidden, not CACHE.GET. */
+    private CompletableFuture<Lookup> readPlain(Call call, Node node) {
+        var read = call.renewsTtl
+                ? read(call.cache, call.key, node, call.ttl) : readAndCopy(call.cache, call.key, node);
+        return read.thenApply(value -> {
+            if (!node.isPlain()) {
+                node.plainUntil = System.nanoTime() + PLAIN_NANOS;
+                server.warnOnce("CACHE.GET is unknown or forbidden: each JVM loads a missing key for itself");
+            }
+            return value == null ? Lookup.of(Status.PLAIN) : Lookup.served(value);
+        });
     }
 
     /** A read without a loader. Renewing a time-to-idle would invalidate a copy, so such a read makes none. */
