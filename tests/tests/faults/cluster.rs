@@ -38,7 +38,7 @@ mod life;
 mod load;
 mod lost;
 mod manual;
-mod moves;
+pub mod moves;
 mod operator_errors;
 mod plain;
 mod queues;

@@ -3,6 +3,7 @@
 //! With `LARDER_TEST_KEYS=1000000`, `--release` and `--nocapture`, the first test prints the figures of the manual.
 
 use super::Importer;
+use crate::cluster::moves::wait_until_even;
 use larder_client::slot;
 use larder_testing::Random;
 use larder_tests::cluster::{Cluster, ClusterClient};
@@ -261,6 +262,10 @@ fn slot_moves_and_libraries_of_the_target_are_no_foreign_writes() {
             }
         });
         let _end = SetOnDrop(&is_over);
+        // Slots move at a low priority. On a busy machine, that takes longer than a launched program may run.
+        let reply = larder.client(0).text(&format!("CLUSTER CHANGE leave {}", larder.id(1)));
+        assert!(!reply.starts_with("ERR"), "{reply}");
+        wait_until_even(&larder, 1);
         let command = format!("cluster drain {} --at {}", larder.address(1), larder.address(0));
         let output = Launch::new().args(&command).run();
         assert!(output.status.success() && before > 0, "{output:?}");
