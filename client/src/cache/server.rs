@@ -151,9 +151,9 @@ impl CacheServer {
         let sent_at = Instant::now();
         let mut source = Some(Source::of(Arc::clone(&route.health)));
         let silent = async {
-            match key.filter(|_| !awaits_reconnect) {
-                Some(key) => Err(self.silence.wait(&route.node, key, sent_at).await),
-                None => std::future::pending().await,
+            match key {
+                Some(key) if !awaits_reconnect => Err(self.silence.wait(&route.node, key, sent_at).await),
+                _ => std::future::pending().await,
             }
         };
         let frames = match io::race(self.client().attempt(&route.node, request), silent).await {
@@ -171,9 +171,9 @@ impl CacheServer {
                 let limit = if awaits_reconnect { deadline } else { Instant::now() + self.breakers.timeout };
                 let request = EncodedRequest { deadline: deadline.min(limit), ..request };
                 let given_up = async {
-                    match key.filter(|_| !awaits_reconnect) {
-                        Some(key) => Err(self.breakers.wait_for_outage(key).await.cause),
-                        None => std::future::pending().await,
+                    match key {
+                        Some(key) if !awaits_reconnect => Err(self.breakers.wait_for_outage(key).await.cause),
+                        _ => std::future::pending().await,
                     }
                 };
                 Box::pin(io::race(self.client().retry_and_redirect(request, first), given_up)).await

@@ -373,7 +373,7 @@ impl LoadLease {
 
     /// The token, if a client holds the lease that presents it with its value.
     pub fn explicit_token(&self) -> Option<u64> {
-        self.token().filter(|_| self.is_explicit && self.holder != 0)
+        if self.is_explicit && self.holder != 0 { self.token() } else { None }
     }
 
     /// Records which tags the value of the load with this token will have.
