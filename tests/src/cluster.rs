@@ -204,6 +204,8 @@ impl Cluster {
                 (format!("forward-port = 71{:02}", at + 1), format!("forward-port = {}", free_address().port()));
             assert!(texts[at].contains(&theirs), "node {} of {name} has {theirs}", at + 1);
             texts[at] = texts[at].replace(&theirs, &ours);
+            let ours = format!("sentinel-port = {}", free_address().port());
+            texts[at] = texts[at].replace(&format!("sentinel-port = {}", 26379 + at), &ours);
             texts.iter_mut().for_each(|text| *text = text.replace(&mark(at), &address.port().to_string()));
         }
         let member = |(number, (text, address)): (usize, (&String, &SocketAddr))| {

@@ -8,6 +8,7 @@ mod inheritance;
 mod leases;
 mod link;
 mod meeting;
+mod ports;
 mod reachability;
 mod recovery;
 #[cfg(all(test, not(miri)))]
@@ -476,6 +477,9 @@ impl Bus {
         let now = self.now();
         self.note_leader_contact(now, &message);
         let Some(message) = self.handle_meeting_message(now, peer, message) else { return };
+        if let Message::Ports { ports, is_request } = message {
+            return self.receive_ports(peer, ports, is_request);
+        }
         self.offer_policies(peer.node, &message);
         match &mut self.membership {
             MembershipState::Joined(control) => {
@@ -561,6 +565,7 @@ impl Bus {
                 }
             }
         }
+        self.exchange_ports();
         Ok(())
     }
 

@@ -7,6 +7,7 @@ mod backpressure;
 mod held_replies;
 mod input_end;
 mod lease_waits;
+mod request_limits;
 
 pub use input_end::ReplyWait;
 
@@ -558,9 +559,7 @@ impl Connection {
         let mut ends_part = false;
         // Before login, each request may change the limits for the next.
         let one_by_one = self.session.awaits_login(engine);
-        let bulk_len_max =
-            if self.session.kind.is_relayed() { INPUT_MAX as usize } else { engine.tuning.bulk_len_max() };
-        let limits = RequestLimits { bulk_len_max, logged_in: !one_by_one };
+        let limits = request_limits::of(&self.session, engine, one_by_one);
         if self.may_use_fast_parser() {
             start = self.add_fast(input, start, engine, scratch);
         }

@@ -22,7 +22,7 @@ const WORDS_MAX: usize = i32::MAX as usize;
 
 /// Maximum number of words and maximum word length before login.
 const WORDS_MAX_BEFORE_LOGIN: usize = 10;
-const BULK_MAX_BEFORE_LOGIN: usize = 16 * 1024;
+pub const BULK_MAX_BEFORE_LOGIN: usize = 16 * 1024;
 
 /// How a client starts that expects TLS: with a record of the handshake in version 3.
 const TLS_GREETING: &[u8] = &[0x16, 0x03];

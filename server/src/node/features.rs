@@ -15,6 +15,7 @@ pub fn add_commands() {
         #[cfg(not(larder_without = "sites"))]
         larder_sites_feature::COMMANDS,
     ]);
+    larder_commands::table::set_sentinel_rows(larder_sentinel::COMMANDS);
 }
 
 /// The features that the settings turn on, and their threads.
@@ -26,6 +27,9 @@ pub(super) fn configured(config: &Config) -> Result<(Features, Vec<FeatureThread
     }
     if !config.site.is_empty() {
         threads.push(add_sites(&mut features, config)?);
+    }
+    if config.sentinel_port > 0 || config.sentinel_tls_port > 0 {
+        larder_sentinel::install(&mut features, config);
     }
     features.all.push(Arc::new(larder_advisor::Advisor::default()));
     Ok((features, threads))

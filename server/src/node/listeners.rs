@@ -55,6 +55,8 @@ impl ClientListeners {
             (config.tls_port, "tls-port", ClientProtocol::RedisTls),
             (config.forward_port, "forward-port", ClientProtocol::Redis),
             (config.forward_tls_port, "forward-tls-port", ClientProtocol::RedisTls),
+            (config.sentinel_port, "sentinel-port", ClientProtocol::Redis),
+            (config.sentinel_tls_port, "sentinel-tls-port", ClientProtocol::RedisTls),
             (config.memcached_port, "memcached-port", ClientProtocol::Memcached),
         ];
         for (port, setting, protocol) in others.into_iter().filter(|(port, ..)| *port > 0) {

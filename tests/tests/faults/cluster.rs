@@ -50,6 +50,7 @@ mod reporting;
 mod restarts;
 mod returns;
 mod rules;
+mod sentinel;
 mod shared_links;
 mod start;
 mod status;

@@ -1,6 +1,7 @@
 //! The control plane of a cluster, without sockets and keys. The modules are state machines: an event and the time go
 //! in, actions come out. The crate `commands` and the server's `net` drive them.
 
+pub mod announced_ports;
 pub mod bus;
 pub mod clock;
 pub mod codec;

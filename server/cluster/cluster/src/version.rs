@@ -31,15 +31,17 @@ impl ProtocolVersion {
     pub const CONFLICT_FIELDS: ProtocolVersion = ProtocolVersion(7);
     /// `CLUSTER DELIVER`, and the version in the health summary.
     pub const DIRECT_MESSAGES: ProtocolVersion = ProtocolVersion(8);
+    /// [Announced ports](crate::announced_ports).
+    pub const ANNOUNCED_PORTS: ProtocolVersion = ProtocolVersion(9);
 
     /// The version of this build.
-    pub const CURRENT: ProtocolVersion = ProtocolVersion::DIRECT_MESSAGES;
+    pub const CURRENT: ProtocolVersion = ProtocolVersion::ANNOUNCED_PORTS;
 
     /// The newest version that has a mark.
     pub const MARKED_MAX: ProtocolVersion = ProtocolVersion::CONFLICT_FIELDS;
 
     /// The leader records only later versions in the topology.
-    pub const UNRECORDED_MAX: ProtocolVersion = ProtocolVersion::DIRECT_MESSAGES;
+    pub const UNRECORDED_MAX: ProtocolVersion = ProtocolVersion::ANNOUNCED_PORTS;
 
     /// The version that is marked in an incarnation.
     pub fn marked_in(incarnation: u64) -> ProtocolVersion {

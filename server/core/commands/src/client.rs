@@ -16,7 +16,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 pub const COMMANDS: &[Command] = &[CLIENT];
 
-const CLIENT: Command = Command {
+pub const CLIENT: Command = Command {
     name: "CLIENT",
     summary: "Manages client connections.",
     complexity: "Depends on the sub-command.",
@@ -100,7 +100,7 @@ fn capa(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     REPLIED
 }
 
-const GETNAME: Command = Command {
+pub const GETNAME: Command = Command {
     name: "GETNAME",
     run: getname,
     summary: "Returns the name of the connection.",
@@ -116,7 +116,7 @@ fn getname(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
     REPLIED
 }
 
-const ID: Command =
+pub const ID: Command =
     Command { name: "ID", run: id, summary: "Returns the id of the connection.", since: "5.0.0", ..OWN_CONNECTION };
 
 fn id(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
@@ -124,7 +124,7 @@ fn id(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
     REPLIED
 }
 
-const NO_EVICT: Command = Command {
+pub const NO_EVICT: Command = Command {
     name: "NO-EVICT",
     run: no_evict,
     summary: "Sets whether the connection is exempt from being closed when clients use too much memory.",
@@ -317,7 +317,7 @@ fn reply(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     REPLIED
 }
 
-const SETINFO: Command = Command {
+pub const SETINFO: Command = Command {
     name: "SETINFO",
     run: setinfo,
     summary: "Sets the name or the version of the client library.",
@@ -363,7 +363,7 @@ pub fn checked_name(name: &[u8]) -> Result<&[u8], ErrorReply> {
     Err(ErrorReply::text("ERR Client names cannot contain spaces, newlines or special characters."))
 }
 
-const SETNAME: Command = Command {
+pub const SETNAME: Command = Command {
     name: "SETNAME",
     run: setname,
     summary: "Sets the name of the connection. An empty name removes it.",

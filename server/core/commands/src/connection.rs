@@ -22,7 +22,7 @@ const BEFORE_LOGIN: Flags = Flags::NOSCRIPT
     .union(Flags::NO_AUTH)
     .union(Flags::ALLOW_BUSY);
 
-const AUTH: Command = Command {
+pub const AUTH: Command = Command {
     name: "AUTH",
     run: auth,
     summary: "Authenticates the connection.",
@@ -75,7 +75,7 @@ fn echo(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     REPLIED
 }
 
-const HELLO: Command = Command {
+pub const HELLO: Command = Command {
     name: "HELLO",
     run: hello,
     summary: "Selects the protocol version, and optionally authenticates and names the connection.",
@@ -107,7 +107,7 @@ fn hello(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     if let Some((user, password)) = options.login {
         log_in(cx, user, password)?;
     }
-    if cx.session.awaits_login(cx.engine) {
+    if cx.session.awaits_login(cx.engine) && !cx.session.is_exempt_from_login(cx.engine) {
         return Err(ErrorReply::text(
             "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH \
              <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the \
@@ -162,10 +162,17 @@ fn switch_protocol(cx: &mut Ctx<'_>, protocol: u8) {
 fn reply_server_info(cx: &mut Ctx<'_>) {
     let (protocol, id) = (cx.reply.protocol(), cx.session.client.id);
     let shows_node = !cx.session.is_on_forward_port(cx.engine);
-    let mode = if shows_node && cx.engine.cluster.is_on() { "cluster" } else { "standalone" };
+    let is_sentinel = cx.session.kind == SessionKind::Sentinel;
+    let mode = if is_sentinel {
+        "sentinel"
+    } else if shows_node && cx.engine.cluster.is_on() {
+        "cluster"
+    } else {
+        "standalone"
+    };
     let role = if shows_node && cx.engine.store.is_replica() { "replica" } else { "master" };
     let reply = &mut *cx.reply;
-    reply.map(7);
+    reply.map(if is_sentinel { 6 } else { 7 });
     reply.text("server");
     reply.text("redis");
     reply.text("version");
@@ -176,13 +183,17 @@ fn reply_server_info(cx: &mut Ctx<'_>) {
     reply.int(id as i64);
     reply.text("mode");
     reply.text(mode);
+    if is_sentinel {
+        reply.text("modules");
+        return reply.array(0);
+    }
     reply.text("role");
     reply.text(role);
     reply.text("modules");
     module_list::write(reply);
 }
 
-const PING: Command = Command {
+pub const PING: Command = Command {
     name: "PING",
     run: ping,
     summary: "Returns PONG, or the given message.",
@@ -210,7 +221,7 @@ fn ping(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     REPLIED
 }
 
-const QUIT: Command = Command {
+pub const QUIT: Command = Command {
     name: "QUIT",
     run: quit,
     summary: "Closes the connection after its replies are sent.",

@@ -18,7 +18,7 @@ pub const HELP: Command = Command {
 };
 
 fn help(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
-    let container = table::find(args.words().get(0)).ok_or(ErrorReply::Internal)?;
+    let container = table::CommandSet::of(cx.session).find(args.words().get(0)).ok_or(ErrorReply::Internal)?;
     let lines = lines(container);
     cx.reply.array(lines.len());
     lines.iter().for_each(|line| cx.reply.simple(line));

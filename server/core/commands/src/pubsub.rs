@@ -49,7 +49,7 @@ const SUBSCRIBES: Command = Command {
 
 const SHARD_CHANNEL: Arg = key("shardchannel", KeyAccess::Channel);
 
-const SUBSCRIBE: Command = Command {
+pub const SUBSCRIBE: Command = Command {
     name: "SUBSCRIBE",
     reach: Some(Reach::ThisNode),
     run: |cx, args| subscribe(cx, args, SubscriptionKind::Channel),
@@ -61,7 +61,7 @@ const SUBSCRIBE: Command = Command {
     ..SUBSCRIBES
 };
 
-const PSUBSCRIBE: Command = Command {
+pub const PSUBSCRIBE: Command = Command {
     name: "PSUBSCRIBE",
     reach: Some(Reach::ThisNode),
     run: |cx, args| subscribe(cx, args, SubscriptionKind::Pattern),
@@ -95,7 +95,7 @@ fn subscribe(cx: &mut Ctx<'_>, args: &mut Args<'_>, kind: SubscriptionKind) -> O
     REPLIED
 }
 
-const UNSUBSCRIBE: Command = Command {
+pub const UNSUBSCRIBE: Command = Command {
     name: "UNSUBSCRIBE",
     reach: Some(Reach::ThisNode),
     run: |cx, args| unsubscribe(cx, args, SubscriptionKind::Channel),
@@ -105,7 +105,7 @@ const UNSUBSCRIBE: Command = Command {
     ..SUBSCRIBES
 };
 
-const PUNSUBSCRIBE: Command = Command {
+pub const PUNSUBSCRIBE: Command = Command {
     name: "PUNSUBSCRIBE",
     reach: Some(Reach::ThisNode),
     run: |cx, args| unsubscribe(cx, args, SubscriptionKind::Pattern),

@@ -4,7 +4,7 @@ use crate::*;
 use larder_base::number::parse_i64;
 use larder_engine::Engine;
 use larder_engine::feature::NodeEvent;
-use larder_engine::replication::{FailoverOptions, Inflow, ReadMisses, ReplicaHandshake, ShownRole, SyncRequest, role};
+use larder_engine::replication::{FailoverOptions, Inflow, ReadMisses, ReplicaHandshake, SyncRequest, role};
 use larder_engine::session::SessionKind;
 use larder_operations::{failover, roles, shard_role};
 use larder_request::words::RequestWords;
@@ -26,8 +26,7 @@ const ROLE: Command = Command {
 };
 
 fn role_command(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
-    let shown = if cx.session.sees_one_server(cx.engine) { ShownRole::LonePrimary } else { ShownRole::Actual };
-    role(&cx.engine.replication, shown, cx.reply);
+    role(&cx.engine.replication, cx.session.shown_role(cx.engine), cx.reply);
     REPLIED
 }
 

@@ -15,7 +15,7 @@ mod digest;
 mod hotkeys;
 pub mod info;
 mod info_counters;
-mod info_text;
+pub mod info_text;
 mod latency;
 mod lolwut;
 mod memory;

@@ -4,6 +4,7 @@ use larder_config::CommandRename;
 use larder_engine::acl::CommandCatalog;
 use larder_engine::command_info::CommandInfo;
 use larder_engine::row::Command;
+use larder_engine::session::{Session, SessionKind};
 use std::sync::{LazyLock, OnceLock};
 
 /// The rows of all modules, in any order.
@@ -40,6 +41,8 @@ struct Table {
     all: Vec<CommandInfo>,
     /// Commands that clients can no longer call by these names. Other nodes still use them.
     renamed: Vec<CommandInfo>,
+    /// The only commands of `sentinel-port`.
+    sentinel: Vec<CommandInfo>,
     places: Vec<u16>,
     numbers: usize,
 }
@@ -68,6 +71,13 @@ pub fn extend(features: &[&[Command]]) -> &'static [Command] {
         }
         rows
     })
+}
+
+static SENTINEL_ROWS: OnceLock<&[Command]> = OnceLock::new();
+
+/// Sets the rows of `sentinel-port`. Only the first call in a process does, and must come before a command is looked up.
+pub fn set_sentinel_rows(rows: &'static [Command]) {
+    SENTINEL_ROWS.get_or_init(|| rows);
 }
 
 /// What the process's nodes call their commands. It cannot change once the table exists.
@@ -131,6 +141,8 @@ static TABLE: LazyLock<Table> = LazyLock::new(|| {
     let mut numbers = 0;
     let mut all: Vec<CommandInfo> = rows.into_iter().map(|row| CommandInfo::new(row, None, &mut numbers)).collect();
     let renamed = originals.into_iter().map(|row| CommandInfo::new(row, None, &mut numbers)).collect();
+    let sentinel_rows = SENTINEL_ROWS.get_or_init(|| &[]).iter();
+    let sentinel = sentinel_rows.map(|row| CommandInfo::new(row, None, &mut numbers)).collect();
     all.sort_by_key(|info| info.row.name);
     let mut places = vec![EMPTY; (all.len() * 4).next_power_of_two().max(8)];
     for (index, info) in all.iter().enumerate() {
@@ -140,7 +152,7 @@ static TABLE: LazyLock<Table> = LazyLock::new(|| {
         }
         places[at] = index as u16;
     }
-    Table { all, renamed, places, numbers }
+    Table { all, renamed, sentinel, places, numbers }
 });
 
 /// Finds a command by its name, ignoring case.
@@ -158,10 +170,49 @@ pub fn find(name: &[u8]) -> Option<&'static CommandInfo> {
     }
 }
 
+/// The commands that a connection can name.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum CommandSet {
+    #[default]
+    Client,
+    /// Other nodes also use the original names of renamed commands.
+    Node,
+    /// `sentinel-port` has rows of its own, and no others.
+    Sentinel,
+}
+
+impl CommandSet {
+    #[inline]
+    pub fn of(session: &Session) -> CommandSet {
+        match session.kind {
+            SessionKind::Sentinel => CommandSet::Sentinel,
+            _ if session.is_of_client() => CommandSet::Client,
+            _ => CommandSet::Node,
+        }
+    }
+
+    /// Finds a command of the set by its name, ignoring case.
+    #[inline]
+    pub fn find(self, name: &[u8]) -> Option<&'static CommandInfo> {
+        if self == CommandSet::Sentinel {
+            return find_among(&TABLE.sentinel, name);
+        }
+        match find(name) {
+            None if self == CommandSet::Node => find_renamed(name),
+            found => found,
+        }
+    }
+}
+
 /// Finds a renamed command by its original name, which other nodes use.
 #[cold]
 pub fn find_renamed(name: &[u8]) -> Option<&'static CommandInfo> {
-    TABLE.renamed.iter().find(|info| info.row.name.as_bytes().eq_ignore_ascii_case(name))
+    find_among(&TABLE.renamed, name)
+}
+
+#[cold]
+fn find_among(commands: &'static [CommandInfo], name: &[u8]) -> Option<&'static CommandInfo> {
+    commands.iter().find(|info| info.row.name.as_bytes().eq_ignore_ascii_case(name))
 }
 
 /// Finds a command by its original name, whatever clients call it, as the rules of users do.

@@ -141,6 +141,31 @@ fn cluster_with_tls(raw: &RawConfig, values: &SettingValues) -> Option<ConfigErr
     Some(ConfigError { hint: None, ..ConfigError::invalid_value(entry, why) })
 }
 
+/// The error that Sentinel's clients could not be answered.
+///
+/// This is not part of [`check`], which `CONFIG REWRITE` applies to the file alone: the ports may come from several sources.
+pub(super) fn unusable_sentinel(raw: &RawConfig, values: &SettingValues) -> Option<ConfigError> {
+    let config = Config::new(values.clone());
+    let port = if config.sentinel_port > 0 { "sentinel-port" } else { "sentinel-tls-port" };
+    let has_forward_port = config.forward_port > 0 || config.forward_tls_port > 0;
+    let service = &config.sentinel_name;
+    let (name, why) = if service.is_empty() || service.contains(|c: char| c.is_whitespace() || c.is_control()) {
+        ("sentinel-name", "clients need a name without spaces, such as mymaster")
+    } else if config.sentinel_port == 0 && config.sentinel_tls_port == 0 {
+        return None;
+    } else if !config.is_clustered() {
+        (port, "only the nodes of a cluster answer Sentinel's clients; set cluster-nodes, join or cluster-enabled yes")
+    } else if config.sentinel_tls_port > 0 && config.tls_port == 0 {
+        ("sentinel-tls-port", "it uses the certificates of tls-port; set that too")
+    } else if !has_forward_port && !config.cluster_witness {
+        (port, "its clients are sent to the forward-port of a primary; set forward-port or forward-tls-port too")
+    } else {
+        return None;
+    };
+    let entry = raw.of(known(name)).last()?;
+    Some(ConfigError { hint: None, ..ConfigError::invalid_value(entry, why) })
+}
+
 /// The error that the name of the site, its peers and the rules do not fit together.
 ///
 /// This is not part of [`check`], which `CONFIG REWRITE` applies to the file alone: `site` may come from another source.

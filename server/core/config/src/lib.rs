@@ -204,6 +204,7 @@ fn interpret(
     errors.extend(invalid_values);
     if errors.is_empty() && matches!(action, CliAction::Run | CliAction::Explain { .. }) {
         errors.extend(checked::inconsistent_sites(&raw, &values));
+        errors.extend(checked::unusable_sentinel(&raw, &values));
     }
     if matches!(action, CliAction::Run) {
         let (refused, ignored) = empty_secrets::check(&empty_secrets, &raw, &Config::new(values.clone()));
@@ -551,7 +552,7 @@ mod tests {
         let line = "cache: lease on stale-while-revalidate 30s ttl-jitter 10% absent-value (none) negative-ttl 30s";
         let rule = RuleLine::parse(&line.split(' ').collect::<Vec<_>>()).unwrap();
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../cluster-configs");
-        for setup in ["solo", "three", "six", "two-sites"] {
+        for setup in ["solo", "three", "six", "sentinel", "two-sites"] {
             for file in std::fs::read_dir(root.join(setup)).unwrap() {
                 let path = file.unwrap().path();
                 let config = run(&[path.to_str().unwrap()], &[]).config;

@@ -9,7 +9,10 @@ use super::row::{Effect, INT, LONG, MIB, Setting, bytes, choice, line, row, swit
 /// without a feature that its users rely on.
 pub const DIRECTIVES: &[(&str, &str)] = &[
     ("loadmodule", "Larder loads no modules"),
-    ("sentinel", "Larder has no Sentinel mode; nodes of a cluster fail over by themselves"),
+    (
+        "sentinel",
+        "Larder has no Sentinel mode; nodes of a cluster fail over by themselves, and answer Sentinel's clients on sentinel-port",
+    ),
 ];
 
 /// Settings that other servers and other versions of Redis have, and that have no meaning here. Files and command lines

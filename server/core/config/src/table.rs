@@ -155,6 +155,8 @@ settings! {
     requirepass: String = security("requirepass", text("")).secret(),
     /// Serve /metrics and /health on admin-port without the password.
     metrics_without_password: bool = security("metrics-without-password", switch(false)),
+    /// Answer on `sentinel-port` and `sentinel-tls-port` without a login. Clients learn only the addresses of nodes there.
+    sentinel_without_password: bool = security("sentinel-without-password", switch(false)),
     /// A user and the rules for what it may do, one per line, such as user alice on >secret ~app:* +@all. See
     /// docs/operate/security.md.
     user: Vec<UserLine> = security("user", SettingKind::Users).secret().unlisted().restart(),
@@ -513,6 +515,14 @@ settings! {
     forward_port: u16 = cluster("forward-port", whole(0, 0, 65535)),
     /// Like `forward-port`, with TLS. It needs `tls-port`, whose certificates it uses.
     forward_tls_port: u16 = cluster("forward-tls-port", whole(0, 0, 65535)),
+    /// A port on which the node answers clients that look for Redis Sentinel, with the `forward-port` of a primary. 0 means
+    /// none. See docs/guides/sentinel.md.
+    sentinel_port: u16 = cluster("sentinel-port", whole(0, 0, 65535)),
+    /// Like `sentinel-port`, with TLS, and with `forward-tls-port` as the answer. It needs `tls-port`, whose certificates it
+    /// uses.
+    sentinel_tls_port: u16 = cluster("sentinel-tls-port", whole(0, 0, 65535)),
+    /// The name by which clients of `sentinel-port` ask for the primary. All nodes need the same.
+    sentinel_name: String = cluster("sentinel-name", text("mymaster")),
     /// What to do if a command that cannot span shards, such as a script or a transaction, has keys in several slots.
     /// `allow` runs it while one shard has them all. `refuse` replies `CROSSSLOT` like Redis Cluster, so that nothing
     /// breaks when slots move.

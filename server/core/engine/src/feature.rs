@@ -4,11 +4,13 @@
 //! it only as a [`Feature`], which it tells about the node's life, and asks for what travels with the keys and what
 //! monitoring shows. A node has only the features that its settings turn on, so the others cost nothing.
 
+mod discovery;
 mod loader;
 
 use crate::Engine;
 use crate::cluster::ClusterView;
 use crate::write::WriteSubscriber;
+pub use discovery::Discovery;
 use larder_base::stamp::Version;
 use larder_observe::exposition::Exposition;
 use larder_observe::trouble::Trouble;
@@ -33,6 +35,9 @@ pub enum NodeEvent<'a> {
         before: &'a ClusterView,
         view: &'a ClusterView,
     },
+    /// The health or the ports of the cluster's nodes may have changed. With `sentinel-port`, it is sent several times a
+    /// second, by a thread outside the barrier.
+    PeersUpdated,
     /// The node follows another primary.
     UpstreamChanged,
     /// The node may have become a primary, and has not run a command as one.
@@ -127,6 +132,8 @@ pub struct Features {
     pub all: Vec<Arc<dyn Feature>>,
     /// The one that loads missing keys.
     pub loader: Option<Arc<dyn Loader>>,
+    /// The one that serves `sentinel-port`.
+    pub discovery: Option<Arc<dyn Discovery>>,
     pub write_subscribers: Vec<Arc<dyn WriteSubscriber>>,
 }
 

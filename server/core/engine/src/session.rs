@@ -316,7 +316,10 @@ impl Session {
 
     /// Whether a client sends the commands, not another node.
     pub fn is_of_client(&self) -> bool {
-        matches!(self.kind, SessionKind::Client | SessionKind::Memcached | SessionKind::ClusterReplica)
+        matches!(
+            self.kind,
+            SessionKind::Client | SessionKind::Memcached | SessionKind::Sentinel | SessionKind::ClusterReplica
+        )
     }
 
     /// Records that the client got the lease of the key with this hash.
@@ -341,6 +344,11 @@ impl Session {
     #[inline]
     pub fn awaits_login(&self, engine: &Engine) -> bool {
         !self.authenticated && engine.users.need_login() && !self.client.tls.has_new_login.load(Relaxed)
+    }
+
+    /// Whether `sentinel-without-password` lets its commands run. The limits before a login still apply to it.
+    pub fn is_exempt_from_login(&self, engine: &Engine) -> bool {
+        self.kind == SessionKind::Sentinel && engine.settings.sentinel_without_password()
     }
 
     /// Sets whether the connection is logged in.

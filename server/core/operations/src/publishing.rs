@@ -4,7 +4,7 @@ use larder_base::glob;
 use larder_base::number::push_integer;
 use larder_engine::Engine;
 use larder_engine::clients::Client;
-use larder_engine::pubsub::{Subscribers, SubscriptionKind};
+use larder_engine::pubsub::{PubSub, Subscribers, SubscriptionKind};
 
 /// The kind of channel a message is published on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,35 +41,53 @@ impl ChannelKind {
 /// Each subscriber receives the messages of one thread in the order of publication. A client is disconnected if its
 /// unread messages exceed the output limit.
 pub fn publish(engine: &Engine, kind: ChannelKind, source: MessageSource, channel: &[u8], message: &[u8]) -> usize {
-    let encode = |kind: SubscriptionKind, name: &[u8]| match kind {
-        SubscriptionKind::Pattern => encode_message(&[kind.delivered().as_bytes(), name, channel, message]),
-        _ => encode_message(&[kind.delivered().as_bytes(), channel, message]),
-    };
-    let mut sent = 0;
-    each_local_match(engine, kind, channel, |kind, name, receivers| {
-        let message = encode(kind, name);
-        for client in receivers.iter() {
-            if source != MessageSource::Repeated || !engine.cluster.is_forward_port(client.local.port()) {
-                sent += 1;
-                deliver(engine, client, &message);
-            }
-        }
-    });
+    let is_receiver =
+        |client: &Client| source != MessageSource::Repeated || !engine.cluster.is_forward_port(client.local.port());
+    let sent = publish_in(engine, &engine.pubsub, kind, channel, message, is_receiver);
     if source == MessageSource::Here {
         for &kind in kind.subscription_kinds() {
-            engine
-                .relays
-                .remote
-                .each_match(kind, channel, |name, relay, _| deliver(engine, relay, &encode(kind, name)));
+            engine.relays.remote.each_match(kind, channel, |name, relay, _| {
+                deliver(engine, relay, &encode_delivery(kind, name, channel, message));
+            });
         }
     }
     sent
 }
 
+/// Delivers a message to some subscribers of one registry, and to no other node. Returns the number of deliveries.
+pub fn publish_in(
+    engine: &Engine,
+    registry: &PubSub,
+    kind: ChannelKind,
+    channel: &[u8],
+    message: &[u8],
+    is_receiver: impl Fn(&Client) -> bool,
+) -> usize {
+    let mut sent = 0;
+    each_match(registry, kind, channel, |kind, name, receivers| {
+        let message = encode_delivery(kind, name, channel, message);
+        for client in receivers.iter() {
+            if is_receiver(client) {
+                sent += 1;
+                deliver(engine, client, &message);
+            }
+        }
+    });
+    sent
+}
+
+/// Encodes a message for the subscribers of `name`, which is the channel or a pattern.
+fn encode_delivery(kind: SubscriptionKind, name: &[u8], channel: &[u8], message: &[u8]) -> Vec<u8> {
+    match kind {
+        SubscriptionKind::Pattern => encode_message(&[kind.delivered().as_bytes(), name, channel, message]),
+        _ => encode_message(&[kind.delivered().as_bytes(), channel, message]),
+    }
+}
+
 /// The number of this node's subscriptions that match a channel.
 pub fn count_receivers(engine: &Engine, kind: ChannelKind, channel: &[u8]) -> usize {
     let mut count = 0;
-    each_local_match(engine, kind, channel, |_, _, receivers| count += receivers.iter().len());
+    each_match(&engine.pubsub, kind, channel, |_, _, receivers| count += receivers.iter().len());
     count
 }
 
@@ -82,14 +100,13 @@ pub fn count_remote_receivers(engine: &Engine, kind: ChannelKind, channel: &[u8]
     count
 }
 
-/// Calls `visit` with each channel or pattern on this node that matches a channel, and with its subscribers.
-fn each_local_match(
-    engine: &Engine,
+/// Calls `visit` with each channel or pattern of a registry that matches a channel, and with its subscribers.
+fn each_match(
+    pubsub: &PubSub,
     kind: ChannelKind,
     channel: &[u8],
     mut visit: impl FnMut(SubscriptionKind, &[u8], &Subscribers),
 ) {
-    let pubsub = &engine.pubsub;
     if kind == ChannelKind::Shard {
         let visit = |receivers: &Subscribers| visit(SubscriptionKind::ShardChannel, channel, receivers);
         return pubsub.shard_channels.with_subscribers(channel, visit);

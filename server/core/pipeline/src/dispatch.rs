@@ -10,7 +10,8 @@ use fast_path::FastRun;
 use gates::{GateState, slot_access};
 use larder_base::ticks::Ticks;
 use larder_base::while_blocked;
-use larder_commands::{cache, table};
+use larder_commands::cache;
+use larder_commands::table::CommandSet;
 use larder_config::Durability;
 use larder_engine::barrier::BarrierPass;
 use larder_engine::cluster::{CachedView, KeySlots, SlotAccess};
@@ -81,8 +82,8 @@ pub struct Batch {
     /// The command of the last request, if the next request may reuse it without a lookup. Only [`Batch::add_all`] sets
     /// it.
     last_info: Option<&'static CommandInfo>,
-    /// Whether the requests come from another node, which knows no renamed commands.
-    is_from_node: bool,
+    /// The commands that the requests of the current range can name.
+    commands: CommandSet,
     seen: CachedView,
 }
 
@@ -115,7 +116,11 @@ impl Batch {
 
     /// Starts a range of a connection's requests, and removes the requests that belong to none.
     pub fn begin_range(&mut self, session: &Session) {
-        self.is_from_node = !session.is_of_client();
+        let commands = CommandSet::of(session);
+        if commands != self.commands {
+            self.commands = commands;
+            self.last_info = None;
+        }
         self.requests.begin();
     }
 
@@ -180,11 +185,7 @@ impl Batch {
     /// lookup.
     fn find(&mut self, buffer: &[u8], engine: &Engine, from: usize) -> Option<&'static CommandInfo> {
         let words = RequestWords { buffer, spans: &self.requests.spans()[from..] };
-        let found = gate::find(words).or_else(|error| {
-            let renamed = if self.is_from_node { table::find_renamed(words.get(0)) } else { None };
-            renamed.ok_or(error)
-        });
-        let refusal = match found {
+        let refusal = match gate::find_in(self.commands, words) {
             Ok(info) => match gate::arity(info, words.len()) {
                 Ok(()) => {
                     self.requests.push(buffer, engine, from, info);

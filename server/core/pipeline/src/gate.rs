@@ -3,7 +3,7 @@
 mod missing_features;
 
 use larder_base::quote;
-use larder_commands::table;
+use larder_commands::table::CommandSet;
 use larder_engine::clients::Pause;
 use larder_engine::command_info::CommandInfo;
 use larder_engine::row::{Flags, Secrets};
@@ -13,7 +13,13 @@ use larder_request::words::RequestWords;
 /// Finds the row of a request, or that of its subcommand.
 #[inline]
 pub fn find(words: RequestWords<'_>) -> Result<&'static CommandInfo, ErrorReply> {
-    let info = table::find(words.get(0)).ok_or_else(|| unknown(words))?;
+    find_in(CommandSet::Client, words)
+}
+
+/// Like [`find`], among the commands of any kind of connection.
+#[inline]
+pub fn find_in(commands: CommandSet, words: RequestWords<'_>) -> Result<&'static CommandInfo, ErrorReply> {
+    let info = commands.find(words.get(0)).ok_or_else(|| unknown(words))?;
     if info.subcommands.is_empty() || words.len() < 2 {
         return Ok(info);
     }

@@ -25,7 +25,8 @@ impl Call<'_> {
     ) -> Result<(), ErrorReply> {
         // For memcached clients, `PING` stands for commands without effect, such as `version`.
         let is_filler = session.kind == SessionKind::Memcached && info.row.group == CommandGroup::Connection;
-        if !session.is_restricted() || is_filler {
+        // Every user needs to find the primary, and `sentinel-port` offers nothing else.
+        if !session.is_restricted() || is_filler || session.kind == SessionKind::Sentinel {
             return Ok(());
         }
         let (context, db) = match caller {

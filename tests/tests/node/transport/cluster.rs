@@ -269,6 +269,21 @@ fn migrate_uses_tls_with_tls_cluster() {
 }
 
 #[test]
+fn each_sentinel_port_names_the_forward_port_of_its_kind() {
+    let mut cluster = TlsCluster::prepare("sentinel-tls", 1, TestLoad::Waiting);
+    let [forward, forward_tls, sentinel, sentinel_tls] = [(); 4].map(|()| free_port());
+    let forward_flags = format!("--forward-port {forward} --forward-tls-port {forward_tls}");
+    cluster
+        .found(1, &format!("{ONLY_TLS} {forward_flags} --sentinel-port {sentinel} --sentinel-tls-port {sentinel_tls}"));
+    let mut plain = cluster.nodes.client_at(0, format!("127.0.0.1:{sentinel}").parse().unwrap());
+    let ask = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
+    larder_tests::wait_until("the node answers", || plain.text(ask) == format!(r#"["127.0.0.1", "{forward}"]"#));
+    *plain.connection() = cluster.certificates.open(&sentinel_tls, Some(&cluster.own)).unwrap();
+    plain.check(ask, &format!(r#"["127.0.0.1", "{forward_tls}"]"#));
+    plain.check_matches("GET key", "ERR unknown command*");
+}
+
+#[test]
 fn the_forward_port_with_tls_covers_all_shards() {
     let mut cluster = TlsCluster::prepare("forward-tls", 3, TestLoad::Waiting);
     let port = free_port();

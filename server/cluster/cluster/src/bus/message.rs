@@ -1,6 +1,7 @@
 //! The messages on the cluster bus and their encoding.
 
 use super::FRAME_BYTES_MAX;
+use crate::announced_ports::{AnnouncedPorts, PortPair};
 use crate::codec::{ByteReader, ByteWriter, DecodeError};
 use crate::control_plane::HealthSummary;
 use crate::id::{Id, ShardId};
@@ -46,6 +47,8 @@ pub enum Message {
     QuietShards(QuietShards),
     /// The settings that a joining node inherits, as text. Only a node that has asked for them gets them.
     Policies(String),
+    /// The sender's ports. The receiver of a request replies with its own.
+    Ports { ports: AnnouncedPorts, is_request: bool },
 }
 
 impl Message {
@@ -60,6 +63,7 @@ impl Message {
             Message::Health(health) if version < ProtocolVersion::DIRECT_MESSAGES => {
                 Some(Message::Health(HealthSummary { version: None, ..health }))
             }
+            Message::Ports { .. } if version < ProtocolVersion::ANNOUNCED_PORTS => None,
             other => Some(other),
         }
     }
@@ -156,6 +160,7 @@ pub fn encode(message: &Message) -> Vec<u8> {
         Message::Policies(text) => {
             to.byte(16).text(text);
         }
+        Message::Ports { ports, is_request } => write_ports(to.byte(18).flag(*is_request), ports),
         Message::PrepareStop { incarnation } => {
             to.byte(7).number(*incarnation);
         }
@@ -261,10 +266,26 @@ pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
             }
         }
         16 => Message::Policies(from.text(FRAME_BYTES_MAX)?),
+        18 => Message::Ports { is_request: from.flag()?, ports: read_ports(from)? },
         _ => return Err(DecodeError::Invalid("unknown type of message")),
     };
     from.end()?;
     Ok(message)
+}
+
+fn write_ports(to: &mut ByteWriter, ports: &AnnouncedPorts) {
+    for pair in [ports.forward, ports.sentinel] {
+        to.number(pair.plain.into()).number(pair.tls.into());
+    }
+    to.flag(ports.is_stopping);
+}
+
+fn read_ports(from: &mut ByteReader<'_>) -> Result<AnnouncedPorts, DecodeError> {
+    Ok(AnnouncedPorts {
+        forward: PortPair { plain: from.small()?, tls: from.small()? },
+        sentinel: PortPair { plain: from.small()?, tls: from.small()? },
+        is_stopping: from.flag()?,
+    })
 }
 
 fn write_request(to: &mut ByteWriter, request: &PromiseRequest) {

@@ -211,6 +211,11 @@ fn messages() -> impl Strategy<Value = Message> {
         ),
         any::<u64>().prop_map(|incarnation| Message::PrepareStop { incarnation }),
         "[a-z ]{0,20}".prop_map(Message::Policies),
+        any::<([u16; 4], bool, bool)>().prop_map(|(numbers, is_stopping, is_request)| {
+            let pair = |at: usize| crate::announced_ports::PortPair { plain: numbers[at], tls: numbers[at + 1] };
+            let ports = crate::announced_ports::AnnouncedPorts { forward: pair(0), sentinel: pair(2), is_stopping };
+            Message::Ports { ports, is_request }
+        }),
         (any::<u64>(), any::<u16>(), any::<bool>(), "[a-z0-9.]{0,20}").prop_map(|(number, bus_port, is_on, host)| {
             let former = is_on.then_some(Id::new([8; 20]));
             let invitation = Invitation { cluster: Id::new([7; 20]), former, sender_stays: is_on, host, bus_port };

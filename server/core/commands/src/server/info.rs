@@ -30,6 +30,7 @@ fn info(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let requested: Vec<&[u8]> = args.rest().collect();
     cx.session.cluster.has_read_info |= requested.is_empty();
     let mut source = InfoSource::new(cx.engine, cx.now_ms());
+    source.shown_role = cx.session.shown_role(cx.engine);
     if cx.session.is_on_forward_port(cx.engine) {
         source.forward_port = Some(cx.session.client.local.port());
     } else if cx.session.sees_one_server(cx.engine) {
@@ -67,13 +68,21 @@ pub struct InfoSource<'a> {
     pub now_ms: u64,
     /// The port of a client that takes the cluster for a standalone primary.
     forward_port: Option<u16>,
+    shown_role: ShownRole,
     totals: OnceCell<Totals>,
     clients: OnceCell<ClientTotals>,
 }
 
 impl<'a> InfoSource<'a> {
     pub fn new(engine: &'a Engine, now_ms: u64) -> InfoSource<'a> {
-        InfoSource { engine, now_ms, forward_port: None, totals: OnceCell::new(), clients: OnceCell::new() }
+        InfoSource {
+            engine,
+            now_ms,
+            forward_port: None,
+            shown_role: ShownRole::Actual,
+            totals: OnceCell::new(),
+            clients: OnceCell::new(),
+        }
     }
 
     fn shows_cluster(&self) -> bool {
@@ -96,7 +105,8 @@ struct InfoSection {
     write: fn(&InfoSource<'_>, &mut InfoText),
 }
 
-fn is_requested(section: &str, is_default: bool, requested: &[&[u8]]) -> bool {
+/// Whether the arguments of `INFO` ask for a section.
+pub fn is_requested(section: &str, is_default: bool, requested: &[&[u8]]) -> bool {
     let matches = |word: &&[u8]| {
         let is = |name: &str| word.eq_ignore_ascii_case(name.as_bytes());
         is(section) || is("all") || is("everything") || is_default && is("default")
@@ -341,10 +351,12 @@ fn memory_ratios(usage: &MemoryUsage, fields: &mut InfoText) {
 
 fn write_replication(source: &InfoSource<'_>, fields: &mut InfoText) {
     fields.section("Replication");
-    let shown = if source.forward_port.is_some() { ShownRole::LonePrimary } else { ShownRole::Actual };
-    replication::fill_info(&source.engine.replication, &source.engine.settings, shown, &mut |name, value| {
-        fields.put(name, value)
-    });
+    replication::fill_info(
+        &source.engine.replication,
+        &source.engine.settings,
+        source.shown_role,
+        &mut |name, value| fields.put(name, value),
+    );
 }
 
 fn modules(_: &InfoSource<'_>, fields: &mut InfoText) {

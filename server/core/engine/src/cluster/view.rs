@@ -12,6 +12,7 @@ use super::peer_status::{ControlStatus, Health, PeerStatus, PeerStatuses};
 use super::requests::OpenRequests;
 use super::slot_import::SlotMoves;
 use crate::clock::Clock;
+use larder_cluster::announced_ports::PortDirectory;
 use larder_cluster::id::{Id, ShardId};
 use larder_cluster::topology::{Shard, Topology, TopologyChange};
 use larder_cluster::version::{ProtocolVersion, marked_incarnation};
@@ -52,6 +53,8 @@ pub struct Cluster {
     /// The latest epoch that the primary of this node's shard has given up by itself.
     released_epoch: AtomicU64,
     peers: RwLock<Arc<PeerStatuses>>,
+    /// What the nodes have announced, including this one.
+    pub ports: Mutex<PortDirectory>,
     pub bus: BusStats,
     control_status: Mutex<ControlStatus>,
     has_direct_messages: AtomicBool,
@@ -269,6 +272,7 @@ impl Cluster {
             lease_epoch: AtomicU64::new(0),
             released_epoch: AtomicU64::new(0),
             peers: RwLock::default(),
+            ports: Mutex::default(),
             bus: BusStats::default(),
             control_status: Mutex::default(),
             has_direct_messages: AtomicBool::new(false),

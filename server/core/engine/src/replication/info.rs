@@ -17,8 +17,10 @@ pub fn buffered_bytes(replication: &Replication) -> u64 {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ShownRole {
     Actual,
-    /// A primary without replicas, on `forward-port`. The address of another node would lead the client away from there.
-    LonePrimary,
+    /// A primary on `forward-port`. Its replicas are only counted, as their addresses would lead the client away from there.
+    Primary {
+        replicas: usize,
+    },
 }
 
 /// Writes all fields of `INFO replication`.
@@ -30,7 +32,7 @@ pub fn fill_info(
 ) {
     let state = replication.state.lock();
     match (&state.upstream, shown) {
-        (None, _) | (_, ShownRole::LonePrimary) => put("role", "master".into()),
+        (None, _) | (_, ShownRole::Primary { .. }) => put("role", "master".into()),
         (Some(upstream), ShownRole::Actual) => {
             let is_up = upstream.link == LinkState::Connected;
             put("role", "slave".into());
@@ -62,7 +64,7 @@ pub fn fill_info(
     }
     match shown {
         ShownRole::Actual => fill_replicas(&state, settings, put),
-        ShownRole::LonePrimary => put("connected_slaves", "0".into()),
+        ShownRole::Primary { replicas } => put("connected_slaves", replicas.to_string()),
     }
     put("master_failover_state", Failover::state_name(state.failover.as_ref()).into());
     put("master_replid", state.history.id.clone());

@@ -7,6 +7,8 @@ pub enum SessionKind {
     Client,
     /// A client of the memcached port, which knows no redirections.
     Memcached,
+    /// A client of `sentinel-port`, which has commands and channels of its own.
+    Sentinel,
     /// A replica of the cluster that follows the replication stream here.
     ClusterReplica,
     /// The node's primary, or its append-only file. These commands skip the gates and see expired keys.
@@ -107,7 +109,7 @@ impl SessionKind {
     /// Whether the session's commands need no user, since a node of the cluster is responsible for them.
     pub(super) fn is_trusted(self) -> bool {
         match self {
-            SessionKind::Client | SessionKind::Memcached | SessionKind::Proxy => false,
+            SessionKind::Client | SessionKind::Memcached | SessionKind::Sentinel | SessionKind::Proxy => false,
             SessionKind::Forwarder(clients) => !clients.are_one_user,
             SessionKind::ClusterReplica
             | SessionKind::Primary

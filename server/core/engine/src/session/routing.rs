@@ -5,6 +5,7 @@ use crate::Engine;
 use crate::cluster::{ClusterView, Health};
 use crate::forwarding::Forwarding;
 use crate::peer_reply::{OutgoingRequest, RemoteLease, encode_request, release_lease_request};
+use crate::replication::ShownRole;
 use larder_cluster::id::Id;
 use larder_config::Routing;
 use larder_request::error_reply::ErrorReply;
@@ -38,6 +39,15 @@ impl Session {
     /// other nodes forward for their plain clients.
     pub fn sees_one_server(&self, engine: &Engine) -> bool {
         self.is_on_forward_port(engine) || self.is_forwarder() && self.in_transaction()
+    }
+
+    /// The role that `ROLE` and `INFO` show to the connection.
+    pub fn shown_role(&self, engine: &Engine) -> ShownRole {
+        match &engine.features.discovery {
+            _ if !self.sees_one_server(engine) => ShownRole::Actual,
+            Some(discovery) => discovery.shown_role(&self.client),
+            None => ShownRole::Primary { replicas: 0 },
+        }
     }
 
     /// Whether the connection sees Redis Cluster and nothing else: `routing redirect` applies to it.

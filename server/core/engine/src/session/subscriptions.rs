@@ -1,6 +1,6 @@
 //! The subscriptions of one connection.
 
-use super::Session;
+use super::{Session, SessionKind};
 use crate::Engine;
 use crate::clients::{Client, Subscribed};
 use crate::pubsub::{PubSub, SubscriptionKind};
@@ -78,10 +78,19 @@ impl Subscriptions {
 }
 
 impl Session {
+    /// Where the connection's subscriptions are registered.
+    fn registry<'a>(&self, engine: &'a Engine) -> &'a PubSub {
+        match &engine.features.discovery {
+            Some(discovery) if self.kind == SessionKind::Sentinel => discovery.subscriptions(),
+            _ => &engine.pubsub,
+        }
+    }
+
     /// Subscribes to a name, unless the connection already has. Returns the count for the confirmation.
     pub fn subscribe(&mut self, engine: &Engine, kind: SubscriptionKind, name: &[u8]) -> usize {
+        let registry = self.registry(engine);
         let subscriptions = self.subscriptions.get_or_insert_with(|| {
-            engine.pubsub.add_client();
+            registry.add_client();
             Box::default()
         });
         let names = subscriptions.of_mut(kind);
@@ -90,7 +99,7 @@ impl Session {
             names.insert(name.clone());
             // Other connections have to see a subscriber before its first message arrives.
             kind.counter(&self.client.subscribed).store(names.len() as u32, Relaxed);
-            kind.add(&engine.pubsub, &name, &self.client);
+            kind.add(registry, &name, &self.client);
             self.relay_subscription(engine, kind, &name, 1);
         }
         self.subscription_count(kind)
@@ -98,20 +107,21 @@ impl Session {
 
     /// Ends a subscription, if it exists. Returns the count for the confirmation.
     pub fn unsubscribe(&mut self, engine: &Engine, kind: SubscriptionKind, name: &[u8]) -> usize {
+        let registry = self.registry(engine);
         let Some(subscriptions) = &mut self.subscriptions else {
             return 0;
         };
         let names = subscriptions.of_mut(kind);
         let is_ended = names.remove(name);
         if is_ended {
-            kind.remove(&engine.pubsub, name, &self.client);
+            kind.remove(registry, name, &self.client);
             self.client.mark_active();
             kind.counter(&self.client.subscribed).store(names.len() as u32, Relaxed);
         }
         let count = subscriptions.count(kind);
         if subscriptions.is_empty() {
             self.subscriptions = None;
-            engine.pubsub.remove_client();
+            registry.remove_client();
         }
         if is_ended {
             self.relay_subscription(engine, kind, name, -1);

@@ -39,7 +39,7 @@ pub enum Caller<'a> {
     BarrierHolder { slot_access: Option<SlotAccess<'a>>, queue: Option<&'a TransactionQueue> },
     /// A request that runs without passing the other gates: it was blocked and gets its data, or a script is busy.
     Bystander,
-    /// A request that needs no data, while a long command blocks its worker.
+    /// A request that needs no data: while a long command blocks its worker, or on `sentinel-port`.
     BesideLongRun,
     /// `EXEC`, for a queued command that runs in this database.
     Transaction { db: usize },
@@ -227,7 +227,9 @@ impl Call<'_> {
     ) -> Result<CommandRoute, ErrorReply> {
         let engine = self.engine;
         match gate {
-            Gate::Login => gate::login(!engine.users.need_login(), info.row.flags)?,
+            Gate::Login => {
+                gate::login(!engine.users.need_login() || session.is_exempt_from_login(engine), info.row.flags)?;
+            }
             Gate::UserLimits => return self.pass_user_limits(info, session),
             Gate::Permissions => return self.pass_permissions(caller, info, session),
             Gate::ConnectionLimits => self.admit_connection(info, session)?,

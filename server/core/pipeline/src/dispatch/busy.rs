@@ -8,7 +8,7 @@ use crate::{gate, transaction};
 use larder_engine::command_info::CommandInfo;
 use larder_engine::context::{Done, Outcome, REPLIED, Wait};
 use larder_engine::row::Flags;
-use larder_engine::session::Session;
+use larder_engine::session::{Session, SessionKind};
 use larder_request::error_reply::{BUSY, ErrorReply};
 use larder_request::reply::Reply;
 
@@ -18,13 +18,17 @@ const BUSY_MS: u64 = 20;
 /// Whether a command runs although a long one blocks its worker.
 #[cold]
 pub(super) fn passes_long_run(info: Option<&CommandInfo>, session: &Session) -> bool {
+    if session.kind == SessionKind::Sentinel {
+        return true;
+    }
     info.is_some_and(|info| info.row.flags.contains(Flags::PASSES_LONG_RUN))
         && session.queue.is_none()
         && session.forwarding.as_ref().is_none_or(|forwarding| forwarding.is_idle())
 }
 
 impl Call<'_> {
-    /// Runs a command that [passes a long one](passes_long_run).
+    /// Runs a command that [passes a long one](passes_long_run). Those of `sentinel-port` always run this way: they need no
+    /// data, so no state of the node's keys, disk or replication holds them up.
     #[cold]
     pub(super) fn run_beside_long_run(
         &self,

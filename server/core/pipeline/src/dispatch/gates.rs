@@ -212,7 +212,7 @@ impl Call<'_> {
         reply: &mut Reply,
         pass: &mut BarrierPass<'_>,
     ) -> Result<Outcome, ErrorReply> {
-        if pass.defers() {
+        if pass.defers() || session.kind == SessionKind::Sentinel {
             return self.run_beside_long_run(info, session, reply);
         }
         if pass.is_busy() {

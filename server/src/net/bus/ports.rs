@@ -1,0 +1,83 @@
+//! Exchanges [announced ports](larder_cluster::announced_ports) with the other nodes.
+
+use super::Bus;
+use larder_cluster::announced_ports::{AnnouncedPorts, PortPair};
+use larder_cluster::bus::{Message, PeerIdentity};
+use larder_cluster::id::Id;
+use larder_cluster::version::ProtocolVersion;
+use larder_engine::feature::NodeEvent;
+
+/// Ticks between two rounds of requests.
+const ROUND_TICKS: u64 = 4;
+
+/// Nodes that are asked in one round.
+const REQUESTS_MAX: usize = 32;
+
+impl Bus {
+    fn own_ports(&self) -> AnnouncedPorts {
+        let settings = &self.engine.settings;
+        AnnouncedPorts {
+            forward: PortPair { plain: settings.forward_port(), tls: settings.forward_tls_port() },
+            sentinel: PortPair { plain: settings.sentinel_port(), tls: settings.sentinel_tls_port() },
+            is_stopping: self.engine.cluster.is_leaving(),
+        }
+    }
+
+    /// Called at every tick. A node with `sentinel-port` asks for the ports that it lacks, and a stopping node tells such
+    /// nodes. Both repeat that, since messages may get lost.
+    pub(super) fn exchange_ports(&mut self) {
+        let ports = self.own_ports();
+        if ports.is_stopping {
+            let sentinels = self.engine.cluster.ports.lock().sentinels();
+            for id in sentinels {
+                if id != self.identity.node {
+                    self.send(id, Message::Ports { ports, is_request: false });
+                }
+            }
+        }
+        if !ports.sentinel.is_open() || !ports.is_stopping && !self.ticks.is_multiple_of(ROUND_TICKS) {
+            return;
+        }
+        for id in self.nodes_to_ask(ports) {
+            match self.links_by_node.get(&id).and_then(|link| self.links.get(link)).map(|link| link.peer) {
+                Some(peer) if peer.version < ProtocolVersion::ANNOUNCED_PORTS => {
+                    self.engine.cluster.ports.lock().insert(id, peer.incarnation, AnnouncedPorts::default());
+                }
+                _ => self.send(id, Message::Ports { ports, is_request: true }),
+            }
+        }
+        self.engine.announce(NodeEvent::PeersUpdated);
+    }
+
+    /// Updates the directory with this node's ports and the topology. Returns running nodes that it lacks.
+    fn nodes_to_ask(&self, own: AnnouncedPorts) -> Vec<Id> {
+        let cluster = &self.engine.cluster;
+        let view = cluster.view();
+        let peers = cluster.peers();
+        let mut directory = cluster.ports.lock();
+        directory.retain_members(&view.topology);
+        directory.insert(view.me, self.facts.incarnation, own);
+        let mut missing = directory.missing(&view.topology);
+        missing.retain(|id| *id != view.me && peers.get(id).is_none_or(|peer| peer.health.is_up()));
+        // Nodes that never answer must not keep the others from being asked.
+        let turn = (self.ticks / ROUND_TICKS) as usize * REQUESTS_MAX % missing.len().max(1);
+        missing.rotate_left(turn);
+        missing.truncate(REQUESTS_MAX);
+        missing
+    }
+
+    pub(super) fn receive_ports(&mut self, peer: PeerIdentity, ports: AnnouncedPorts, is_request: bool) {
+        let view = self.engine.cluster.view();
+        if view.topology.node(peer.node).is_none() {
+            return;
+        }
+        let mut directory = self.engine.cluster.ports.lock();
+        directory.retain_members(&view.topology);
+        directory.insert(peer.node, peer.incarnation, ports);
+        drop(directory);
+        if is_request {
+            self.send(peer.node, Message::Ports { ports: self.own_ports(), is_request: false });
+        }
+        self.engine.announce(NodeEvent::PeersUpdated);
+    }
+}
