@@ -44,6 +44,7 @@ def check_values() -> None:
         ("{nodes: 2, replicas: 1}", "only one of two nodes votes"),
         ("{nodes: 2}", "only one of two nodes votes"),
         ("{nodes: 7, replicas: 6}", "use 0 to 5"),
+        ("sentinel: {enabled: true}", "needs a cluster"),
         ("files: {acl: users}", "must be either"),
     ]:
         assert reason in helm(values).stderr, values
@@ -58,6 +59,10 @@ def check_values() -> None:
     assert {"--cluster-hand-over=yes", "--shutdown-timeout=40"} <= set(container("nodes: 3")["args"])
     assert "--forward-port=6380" in container("nodes: 3")["args"]
     assert "--forward-tls-port=6380" in container("{nodes: 3, tls: {existingSecret: certificate}}")["args"]
+    assert "sentinel" not in str(render("nodes: 3"))
+    sentinel = "nodes: 3, sentinel: {enabled: true, name: cache}"
+    assert {"--sentinel-port=26379", "--sentinel-name=cache"} <= set(container(f"{{{sentinel}}}")["args"])
+    assert "--sentinel-tls-port=26379" in container(f"{{{sentinel}, tls: {{existingSecret: certificate}}}}")["args"]
     assert "--shutdown-timeout=200" in container("{nodes: 3, terminationGracePeriodSeconds: 300}")["args"]
     assert "--cluster-hand-over=no" in container("{nodes: 3, settings: {cluster-hand-over: no}}")["args"]
     for mode in ["0770", "770", "'770'"]:
@@ -88,6 +93,7 @@ def main() -> None:
         nodes: 3
         replicas: 2
         tls: {existingSecret: certificate}
+        sentinel: {enabled: true}
         files: {origins: {configMap: origins}}
         settings:
           origins: /etc/larder/origins/origins.toml

@@ -32,6 +32,13 @@ tls:
   # must be valid for servers and clients. To turn TLS on or off in a running cluster, delete all its pods after the upgrade.
   existingSecret: ""
 
+sentinel:
+  # Each pod of a cluster answers clients of Redis Sentinel on port 26379. They need the password there too, unless you set
+  # settings.sentinel-without-password.
+  enabled: false
+  # The name by which they ask for the primary.
+  name: mymaster
+
 # Secrets and config maps to mount, each at /etc/larder/NAME:
 #
 #   files:

@@ -14,6 +14,11 @@ spec:
     - name: redis
       port: {{ .Values.service.port }}
       targetPort: {{ if gt (int .Values.nodes) 1 }}forward{{ else }}redis{{ end }}
+    {{- if (.Values.sentinel).enabled }}
+    - name: sentinel
+      port: 26379
+      targetPort: sentinel
+    {{- end }}
 ---
 # Gives each pod a name, also before it is ready. Clients with cluster support connect to port 6379 of it.
 apiVersion: v1
@@ -31,4 +36,10 @@ spec:
     {{- if gt (int .Values.nodes) 1 }}
     - name: bus
       port: 16379
+    {{- end }}
+    {{- if (.Values.sentinel).enabled }}
+    - name: forward
+      port: 6380
+    - name: sentinel
+      port: 26379
     {{- end }}

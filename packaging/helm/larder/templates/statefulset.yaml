@@ -3,6 +3,9 @@
 {{- $nodes := int .Values.nodes }}
 {{- $isCluster := gt $nodes 1 }}
 {{- include "larder.check" . }}
+{{- if and (.Values.sentinel).enabled (not $isCluster) }}
+{{- fail "sentinel.enabled needs a cluster: add --set nodes=3 --set replicas=2" }}
+{{- end }}
 {{- $tls := (.Values.tls).existingSecret }}
 {{- $secrets := include "larder.secretSettings" . | fromYaml }}
 {{- $settings := dict "admin-port" 9121 "metrics-without-password" true }}
@@ -116,6 +119,10 @@ spec:
             {{- end }}
             {{- if $isCluster }}
             - --{{ if $tls }}forward-tls-port{{ else }}forward-port{{ end }}=6380
+            {{- if (.Values.sentinel).enabled }}
+            - --{{ if $tls }}sentinel-tls-port{{ else }}sentinel-port{{ end }}=26379
+            - {{ printf "--sentinel-name=%s" (toString (.Values.sentinel.name | default "mymaster")) | quote }}
+            {{- end }}
             - --bind=* -::*
             {{- if $tls }}
             - --tls-cluster=yes
@@ -166,6 +173,10 @@ spec:
               containerPort: 6380
             - name: bus
               containerPort: 16379
+            {{- end }}
+            {{- if (.Values.sentinel).enabled }}
+            - name: sentinel
+              containerPort: 26379
             {{- end }}
             {{- if $adminPort }}
             - name: admin
