@@ -122,7 +122,7 @@ const GETDEL: Command = Command {
     summary: "Returns the value of a key and deletes the key.",
     since: "6.2.0",
     args: &[key("key", KeyAccess::Delete)],
-    flags: Flags::WRITE.union(Flags::FAST),
+    flags: Flags::WRITE.union(Flags::FAST).union(Flags::POPS),
     operation: KeyOperation::Delete,
     ..STRING
 };

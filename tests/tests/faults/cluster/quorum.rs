@@ -31,6 +31,46 @@ fn a_quorum_write_waits_for_each_replica_that_may_be_promoted() {
 }
 
 #[test]
+fn a_pop_keeps_its_element_while_a_replica_hangs() {
+    let _permit = side_by_side();
+    let flags = [("--cluster-replicas", "2"), ("--durability", "quorum"), ("--durability-timeout", "200")];
+    let mut cluster = Cluster::start(3, &flags);
+    let primary = cluster.primary_of("jobs");
+    let mut producer = cluster.client(primary);
+    producer.check("CLIENT DURABILITY async", "OK");
+    producer.check("RPUSH jobs first", "1");
+    let mut blocked = cluster.client(primary);
+    blocked.send("BZPOPMIN later 0");
+    cluster.wait_until("the pop waits", |_| producer.text("INFO clients").contains("blocked_clients:1"));
+    cluster.pause((primary + 1) % 3);
+    producer.check("ZADD later 1 second", "1");
+    cluster.client(primary).check("BRPOP jobs 0", r#"["jobs", "first"]"#);
+    blocked.expect(r#"["later", "second", "1"]"#);
+}
+
+#[test]
+fn a_pop_that_cannot_reach_a_quorum_removes_nothing() {
+    let _permit = side_by_side();
+    let mut cluster = Cluster::prepare(3, &[("--cluster-replicas", "1")]);
+    cluster.set(2, "--cluster-witness", "yes");
+    cluster.run_until_settled();
+    let primary = cluster.primary_of("jobs");
+    let mut client = cluster.client(primary);
+    client.check("RPUSH jobs first", "1");
+    let replica = cluster.id(1 - primary);
+    cluster.kill(1 - primary);
+    cluster.wait_until("the replica is not in sync", |cluster| {
+        cluster.status_of(primary).is_some_and(|status| !status.in_sync.contains(&replica))
+    });
+    client.check("CLIENT DURABILITY quorum", "OK");
+    for command in ["LPOP jobs", "BRPOP jobs 0", "LMPOP 1 jobs LEFT", "GETDEL jobs", "SPOP jobs", "ZPOPMAX jobs"] {
+        client.check_matches(command, "NOREPLICAS * nothing was removed");
+    }
+    client.check("CLIENT DURABILITY async", "OK");
+    client.check("LPOP jobs", "first");
+}
+
+#[test]
 fn a_primary_serves_nothing_without_its_lease() {
     let _permit = side_by_side();
     let mut cluster = Cluster::start(3, &[("--cluster-replicas", "2")]);

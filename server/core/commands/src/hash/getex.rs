@@ -14,7 +14,7 @@ pub(super) const HGETDEL: Command = Command {
     complexity: "O(N) for N fields",
     since: "8.0.0",
     args: &[key("key", KeyAccess::Update), FIELDS],
-    flags: Flags::WRITE.union(Flags::FAST),
+    flags: Flags::WRITE.union(Flags::FAST).union(Flags::POPS),
     spec_flags: KeySpecFlags::Flags(&["RW", "access", "delete"]),
     ..HASH
 };

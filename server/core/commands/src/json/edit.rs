@@ -109,6 +109,7 @@ pub(super) const ARRPOP: Command = Command {
         text("format").after("FORMAT").optional(),
         block("position", &[PATH, int("index").optional()]).optional(),
     ],
+    flags: WRITES.flags.union(Flags::POPS),
     ..WRITES
 };
 

@@ -15,7 +15,7 @@ pub const LPOP: Command = Command {
     summary: "Removes and returns elements from the head of a list: one, or the given count.",
     complexity: "O(N) for N elements returned",
     args: &[key("key", KeyAccess::Update), int("count").optional().since("6.2.0")],
-    flags: Flags::WRITE.union(Flags::FAST),
+    flags: Flags::WRITE.union(Flags::FAST).union(Flags::POPS),
     spec_flags: KeySpecFlags::Flags(POPS),
     ..LIST
 };
@@ -97,7 +97,7 @@ pub const LMPOP: Command = Command {
         one_of("where", ENDS),
         int("count").after("COUNT").optional(),
     ],
-    flags: Flags::WRITE.union(Flags::MOVABLEKEYS),
+    flags: Flags::WRITE.union(Flags::MOVABLEKEYS).union(Flags::POPS),
     specs: &[KeySpec::counted_at(1, POPS)],
     ..LIST
 };
@@ -121,7 +121,7 @@ pub const BLMPOP: Command = Command {
         one_of("where", ENDS),
         int("count").after("COUNT").optional(),
     ],
-    flags: Flags::WRITE.union(Flags::BLOCKING).union(Flags::MOVABLEKEYS),
+    flags: Flags::WRITE.union(Flags::BLOCKING).union(Flags::MOVABLEKEYS).union(Flags::POPS),
     specs: &[KeySpec::counted_at(2, POPS)],
     ..LMPOP
 };
@@ -196,7 +196,7 @@ pub const BLPOP: Command = Command {
     complexity: "O(N) for N keys",
     since: "2.0.0",
     args: &[key("key", KeyAccess::Update).many(), double("timeout")],
-    flags: Flags::WRITE.union(Flags::BLOCKING),
+    flags: Flags::WRITE.union(Flags::BLOCKING).union(Flags::POPS),
     specs: &[KeySpec {
         begin: BeginSearch::Index(1),
         find: FindKeys::Range { last: -2, step: 1, limit: 0 },

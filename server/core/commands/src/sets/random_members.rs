@@ -13,7 +13,7 @@ pub const SPOP: Command = Command {
     summary: "Removes and returns random members of a set: one, or the given count.",
     complexity: "O(1), O(N) for N members",
     args: &[key("key", KeyAccess::Update), int("count").optional().since("3.2.0")],
-    flags: Flags::WRITE.union(Flags::FAST),
+    flags: Flags::WRITE.union(Flags::FAST).union(Flags::POPS),
     tips: &["nondeterministic_output"],
     spec_flags: KeySpecFlags::Flags(POPS),
     operation: KeyOperation::Queue,

@@ -25,7 +25,7 @@ pub const ZPOPMIN: Command = Command {
     complexity: "O(log(N)*M) for M of N members",
     since: "5.0.0",
     args: &[key("key", KeyAccess::Update), int("count").optional()],
-    flags: Flags::WRITE.union(Flags::FAST),
+    flags: Flags::WRITE.union(Flags::FAST).union(Flags::POPS),
     spec_flags: KeySpecFlags::Flags(POP_FLAGS),
     operation: KeyOperation::Queue,
     ..ZSET
@@ -83,7 +83,7 @@ pub const ZMPOP: Command = Command {
     complexity: "O(K)+O(M*log(N)) for K keys and M of N members",
     since: "7.0.0",
     args: &[int("numkeys"), key("key", KeyAccess::Update).many(), WHERE, COUNT],
-    flags: Flags::WRITE.union(Flags::MOVABLEKEYS),
+    flags: Flags::WRITE.union(Flags::MOVABLEKEYS).union(Flags::POPS),
     specs: &[KeySpec::counted_at(1, POP_FLAGS)],
     operation: KeyOperation::Queue,
     ..ZSET
@@ -103,7 +103,7 @@ pub const BZMPOP: Command = Command {
     summary: "Removes and returns members from one end of the first sorted set that is not empty. Blocks until there \
               is one.",
     args: &[double("timeout"), int("numkeys"), key("key", KeyAccess::Update).many(), WHERE, COUNT],
-    flags: Flags::WRITE.union(Flags::BLOCKING).union(Flags::MOVABLEKEYS),
+    flags: Flags::WRITE.union(Flags::BLOCKING).union(Flags::MOVABLEKEYS).union(Flags::POPS),
     specs: &[KeySpec::counted_at(2, POP_FLAGS)],
     ..ZMPOP
 };
@@ -127,7 +127,7 @@ pub const BZPOPMIN: Command = Command {
     complexity: "O(log(N)) for N members",
     since: "5.0.0",
     args: &[key("key", KeyAccess::Update).many(), double("timeout")],
-    flags: Flags::WRITE.union(Flags::BLOCKING).union(Flags::FAST),
+    flags: Flags::WRITE.union(Flags::BLOCKING).union(Flags::FAST).union(Flags::POPS),
     specs: &[KeySpec::range_of(1, -2, POP_FLAGS)],
     fan_out: Some(FanOut::FirstReady),
     operation: KeyOperation::Queue,

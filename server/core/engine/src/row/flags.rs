@@ -98,6 +98,8 @@ bitflags::bitflags! {
         const PASSES_HOLD = 1 << 54;
         /// Internal: the reply waits for all replicas in sync, whatever the durability.
         const AWAITS_REPLICAS = 1 << 55;
+        /// Internal: the reply has the only copy of what the command removes, so an error in its place would lose that.
+        const POPS = 1 << 57;
     }
 }
 

@@ -7,7 +7,7 @@
 
 use super::gates::{ClosedGates, Gate};
 use super::route::{CommandRoute, changes_functions};
-use super::{Call, EVICTIONS_MAX, HANDOVER_RETRY_MS};
+use super::{Call, EVICTIONS_MAX, HANDOVER_RETRY_MS, durability};
 use crate::{gate, scripting, transaction};
 use larder_engine::access_args::KeyPermissions;
 use larder_engine::cache::{admit_connection, admit_rate};
@@ -266,6 +266,9 @@ impl Call<'_> {
                 if flags.intersects(Flags::WRITE | Flags::RUNS_COMMANDS) && engine.store.is_snapshot_behind() =>
             {
                 return Ok(self.push_back());
+            }
+            Gate::Durability if info.row.flags.contains(Flags::POPS) && engine.cluster.is_on() => {
+                durability::admit_pop(&engine.cluster.view(), session.durability(engine))?;
             }
             // These refuse nothing. They keep a request off the fast path, as `pass_gates` and `finish` have work to do.
             Gate::Peer

@@ -2,17 +2,31 @@
 
 use super::{Call, route};
 use larder_config::Durability;
-use larder_engine::cluster::SlotAccess;
+use larder_engine::cluster::{ClusterView, SlotAccess};
 use larder_engine::command_info::CommandInfo;
 use larder_engine::key_holds::RENEWAL_MS;
 use larder_engine::replication::{DiskWait, HeldReply, StreamMark};
 use larder_engine::row::{CommandGroup, Flags};
 use larder_engine::session::{Session, SessionKind};
+use larder_request::error_reply::ErrorReply;
 use larder_request::reply::Reply;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// The shortest time that an import of slots waits for the replicas, whatever `durability-timeout` says.
 const IMPORT_TIMEOUT_MS_MIN: u64 = 5000;
+
+/// The same for the reply of a pop at `quorum`. The cluster removes a stalled replica from the in-sync members before then.
+const POP_TIMEOUT_MS_MIN: u64 = 10_000;
+
+/// Refuses a pop that cannot reach `quorum`. It would remove an element, and reply with an error in its place.
+pub(super) fn admit_pop(view: &ClusterView, durability: Durability) -> Result<(), ErrorReply> {
+    if durability == Durability::Quorum && view.own_shard().is_some_and(|shard| !shard.has_quorum()) {
+        return Err(ErrorReply::text(
+            "NOREPLICAS Too few replicas are in sync for durability quorum; nothing was removed",
+        ));
+    }
+    Ok(())
+}
 
 /// Whether the reply of a command waits for all replicas in sync, so that no failover undoes it.
 pub(super) fn awaits_synced_replicas(info: &CommandInfo) -> bool {
@@ -73,6 +87,12 @@ impl Call<'_> {
                 timeout_ms = timeout_ms.max(IMPORT_TIMEOUT_MS_MIN);
             } else if run.is_some_and(|info| info.row.flags.contains(Flags::AWAITS_REPLICAS)) {
                 timeout_ms = timeout_ms.min(RENEWAL_MS);
+            } else if !is_read
+                && durability == Durability::Quorum
+                && slot_access.is_some()
+                && run.is_some_and(|info| info.row.flags.contains(Flags::POPS))
+            {
+                timeout_ms = timeout_ms.max(POP_TIMEOUT_MS_MIN);
             }
             hold.until_ms = self.engine.clock.steady_ms() + timeout_ms;
             session.durable.held.push_back(hold);
