@@ -10,6 +10,17 @@ use larder_pipeline::dispatch::read_waits::record_forwarded_reads;
 /// How long a stopping node keeps trying to forward a command. It learns of no new primary any more.
 const STOP_RETRY_MS: u64 = 500;
 
+/// How long a reply waits beyond its timeout while only a minority lacks its data, and how often it checks that. The cluster
+/// takes about three seconds to give up on a replica that hangs.
+const MINORITY_WAIT_MS: u64 = 3500;
+const MINORITY_CHECK_MS: u64 = 100;
+
+/// When a held reply is rejected, or this is to be asked again.
+fn deadline_ms(hold: &HeldReply, engine: &Engine, now_ms: u64) -> u64 {
+    let is_overdue = now_ms >= hold.until_ms && now_ms - hold.until_ms < MINORITY_WAIT_MS;
+    if is_overdue && engine.replication.awaits_only_minority(hold) { now_ms + MINORITY_CHECK_MS } else { hold.until_ms }
+}
+
 impl Connection {
     /// Whether a reply is held, or still owed by another node.
     #[inline]
@@ -111,9 +122,10 @@ impl Connection {
             if matches!(hold.disk, DiskWait::Written(_)) && !engine.replication.is_on_disk(hold.disk) {
                 aof::write_at_once(engine);
             }
+            let until_ms = deadline_ms(hold, engine, now_ms);
             let is_due = engine.replication.may_send(hold);
-            if !is_due && now_ms < hold.until_ms && !engine.replication.is_superseded(hold) {
-                let (until_ms, needed) = (hold.until_ms, hold.needed());
+            if !is_due && now_ms < until_ms && !engine.replication.is_superseded(hold) {
+                let needed = hold.needed();
                 // A read may show older data than the write before it.
                 let last = self.session.durable.held.back().map_or(0, |last| last.mark.offset).max(hold.mark.offset);
                 let client = self.session.client.clone();

@@ -281,7 +281,7 @@ fn primaries(cluster: &Cluster) -> Vec<usize> {
 
 /// The leader of the control plane.
 #[track_caller]
-fn leader(cluster: &Cluster) -> usize {
+pub fn leader(cluster: &Cluster) -> usize {
     let mut port = None;
     cluster.wait_until("a leader is known", |cluster| {
         let reply = cluster.client(0).call("CLUSTER TOPOLOGY");

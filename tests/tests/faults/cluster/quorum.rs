@@ -1,5 +1,6 @@
 //! What a primary may do while other members of its shard are silent.
 
+use crate::cluster::availability::leader;
 use crate::cluster::side_by_side;
 use larder_cluster::shard_lease::LENGTH_MAX;
 use larder_tests::cluster::{Cluster, WAIT_MAX};
@@ -31,10 +32,33 @@ fn a_quorum_write_waits_for_each_replica_that_may_be_promoted() {
 }
 
 #[test]
-fn a_pop_keeps_its_element_while_a_replica_hangs() {
+fn one_replica_of_two_that_hangs_fails_no_request() {
     let _permit = side_by_side();
-    let flags = [("--cluster-replicas", "2"), ("--durability", "quorum"), ("--durability-timeout", "200")];
+    // The primary gives up on the replica after 2.5 s.
+    let flags = [("--cluster-replicas", "2"), ("--durability", "quorum"), ("--durability-timeout", "2200")];
     let mut cluster = Cluster::start(3, &flags);
+    let primary = cluster.primary_of("key");
+    let mut writer = cluster.client(primary);
+    let mut reader = cluster.client(primary);
+    // An election would add to the time that the cluster takes.
+    let leader = leader(&cluster);
+    cluster.pause((0..3).find(|node| *node != primary && *node != leader).unwrap());
+    writer.send("SET key value");
+    cluster.wait_until("the write is read", |_| {
+        let reply = reader.text("GET key");
+        assert!(reply == "value" || reply == "nil", "{reply}");
+        reply == "value"
+    });
+    writer.expect("OK");
+}
+
+#[test]
+fn a_pop_keeps_its_element_while_the_only_replica_hangs() {
+    let _permit = side_by_side();
+    let flags = [("--cluster-replicas", "1"), ("--durability", "quorum"), ("--durability-timeout", "50")];
+    let mut cluster = Cluster::prepare(3, &flags);
+    cluster.set(2, "--cluster-witness", "yes");
+    cluster.run_until_settled();
     let primary = cluster.primary_of("jobs");
     let mut producer = cluster.client(primary);
     producer.check("CLIENT DURABILITY async", "OK");
@@ -42,9 +66,14 @@ fn a_pop_keeps_its_element_while_a_replica_hangs() {
     let mut blocked = cluster.client(primary);
     blocked.send("BZPOPMIN later 0");
     cluster.wait_until("the pop waits", |_| producer.text("INFO clients").contains("blocked_clients:1"));
-    cluster.pause((primary + 1) % 3);
+    cluster.pause(1 - primary);
     producer.check("ZADD later 1 second", "1");
-    cluster.client(primary).check("BRPOP jobs 0", r#"["jobs", "first"]"#);
+    let mut worker = cluster.client(primary);
+    worker.send("BRPOP jobs 0");
+    cluster.wait_until("both have popped", |_| producer.int("EXISTS jobs") + producer.int("EXISTS later") == 0);
+    cluster.client(primary).check_matches("SET other value", "NOTDURABLE *");
+    cluster.resume(1 - primary);
+    worker.expect(r#"["jobs", "first"]"#);
     blocked.expect(r#"["later", "second", "1"]"#);
 }
 

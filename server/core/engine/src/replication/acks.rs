@@ -277,6 +277,17 @@ impl Replication {
         is_met && self.is_on_disk(held.disk) && self.is_sent_to_readers(held.sent) && !self.is_superseded(held)
     }
 
+    /// Whether most in-sync members of a cluster's shard have what a reply depends on. It can then be sent once the others
+    /// have caught up, or are out of sync.
+    pub fn awaits_only_minority(&self, held: &HeldReply) -> bool {
+        let state = self.state.lock();
+        let QuorumRule::All(replicas) = &state.quorum_rule else { return false };
+        let behind = replicas.iter().filter(|node| state.acked_by_node(**node) < held.mark.offset).count();
+        matches!(held.needed(), AcksNeeded::Quorum | AcksNeeded::Candidates)
+            && behind > 0
+            && 2 * behind <= replicas.len()
+    }
+
     /// Whether the node's role has changed since the reply was held. Then its offset will never be acknowledged.
     pub fn is_superseded(&self, held: &HeldReply) -> bool {
         held.mark.generation != self.generation.load(Relaxed) && held.needed() != AcksNeeded::Disk

@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering::Relaxed;
 /// The shortest time that an import of slots waits for the replicas, whatever `durability-timeout` says.
 const IMPORT_TIMEOUT_MS_MIN: u64 = 5000;
 
-/// The same for the reply of a pop at `quorum`. The cluster removes a stalled replica from the in-sync members before then.
+/// The same for the reply of a pop at `quorum`. It outlasts most stalls of a replica.
 const POP_TIMEOUT_MS_MIN: u64 = 10_000;
 
 /// Refuses a pop that cannot reach `quorum`. It would remove an element, and reply with an error in its place.
