@@ -198,8 +198,10 @@ const ENDPOINT_TYPES: [&str; 5] = ["internal-ip", "internal-fqdn", "external-ip"
 
 fn maint_notifications(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let is_on = on_or_off(args)?;
+    let mut wants_address = false;
     if args.take("MOVING-ENDPOINT-TYPE") {
         let word = args.word()?;
+        wants_address = !word.eq_ignore_ascii_case(b"none");
         if !ENDPOINT_TYPES.iter().any(|name| word.eq_ignore_ascii_case(name.as_bytes())) {
             return Err(ErrorReply::owned(format!(
                 "ERR moving-endpoint-type must be one of {}",
@@ -213,6 +215,7 @@ fn maint_notifications(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         return Err(ErrorReply::text("ERR CLIENT MAINT_NOTIFICATIONS needs RESP3: send HELLO 3 first"));
     }
     client.maintenance.store(is_on, Relaxed);
+    client.wants_moving_address.store(wants_address, Relaxed);
     cx.reply.ok();
     REPLIED
 }
@@ -291,7 +294,7 @@ fn too_many(args: &Args<'_>) -> ErrorReply {
     ErrorReply::subcommand_syntax("CLIENT", args.words().get(1))
 }
 
-const REPLY: Command = Command {
+pub const REPLY: Command = Command {
     name: "REPLY",
     run: reply,
     summary: "Turns replies to the connection on or off.",

@@ -70,6 +70,8 @@ pub struct Client {
     pub is_relay: AtomicBool,
     /// Whether it gets maintenance notifications.
     pub maintenance: AtomicBool,
+    /// Whether it has asked for an address in `MOVING` notifications.
+    pub wants_moving_address: AtomicBool,
     /// Whether its commands were forwarded to other nodes, and it has not identified itself as a cluster client since.
     pub is_forwarded: AtomicBool,
     /// Whether one of its forwarded requests must be sent again before any other leaves this node.
@@ -233,6 +235,7 @@ impl Client {
             is_forwarder: AtomicBool::new(false),
             is_relay: AtomicBool::new(false),
             maintenance: AtomicBool::new(false),
+            wants_moving_address: AtomicBool::new(false),
             is_forwarded: AtomicBool::new(false),
             has_refused_request: AtomicBool::new(false),
             subscribed: Subscribed::default(),

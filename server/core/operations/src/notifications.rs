@@ -60,7 +60,12 @@ pub fn announce_departure(engine: &Engine) -> usize {
 /// Whether a client reconnects when asked to. Cluster clients stay until the topology redirects them.
 pub(super) fn is_asked_to_leave(engine: &Engine, client: &Client) -> bool {
     let is_plain = || engine.cluster.routing(client.local.port()) == Routing::Forward;
-    wants_notifications(client) && (client.is_forwarded.load(Relaxed) || is_plain())
+    wants_notifications(client) && (client.is_forwarded.load(Relaxed) || is_plain()) && takes_moving(client)
+}
+
+/// `MOVING` names no address. If node-redis has asked for one, it then fails an assertion that ends its process.
+fn takes_moving(client: &Client) -> bool {
+    !client.wants_moving_address.load(Relaxed) || !client.names().library.starts_with(b"node-redis")
 }
 
 /// Subscribers get none: libraries pass every push on such a connection to the application, go-redis as an error.

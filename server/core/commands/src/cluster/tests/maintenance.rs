@@ -99,9 +99,16 @@ fn the_forward_port_sends_the_messages_of_a_single_server() {
     let mut other = client.connect();
     other.run("HELLO 3");
     other.check("CLIENT MAINT_NOTIFICATIONS ON MOVING-ENDPOINT-TYPE none", "+OK");
+    let mut node_redis = client.connect();
+    node_redis.run("HELLO 3");
+    node_redis.check("CLIENT MAINT_NOTIFICATIONS ON MOVING-ENDPOINT-TYPE internal-ip", "+OK");
+    for client in [&mut other, &mut node_redis] {
+        client.check("CLIENT SETINFO lib-name node-redis", "+OK");
+    }
     assert_eq!(notifications::announce_departure(&client.node), 2);
     assert_eq!(inbox(&client), format!(">4 $6 MOVING :{} :2 _", epoch(&client)), "no client is sent elsewhere");
     assert_eq!(inbox(&other), format!(">4 $6 MOVING :{} :2 _", epoch(&client)));
+    assert_eq!(inbox(&node_redis), "", "it cannot handle a missing address");
 }
 
 #[test]
