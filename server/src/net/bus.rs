@@ -15,6 +15,7 @@ mod recovery;
 pub(crate) mod tests;
 
 use super::acceptor::{Acceptor, ListeningSocket};
+use larder_cluster::announced_ports::AnnouncedPorts;
 use larder_cluster::bus::{ChangeOutcome, Message, PeerIdentity};
 use larder_cluster::consensus::MemberId;
 use larder_cluster::consensus::journal::{self, Journal, JournalStart, LockedFolder, RecoveredLog};
@@ -145,6 +146,7 @@ pub fn run(
         links.spawn(keeper.clone().accept(acceptor));
     }
     links.spawn(keeper.clone().renew());
+    links.spawn(ports::send_heartbeats(engine.clone()));
     let (stop, stopped) = oneshot::channel::<()>();
     let thread = std::thread::Builder::new().name("larder-lease".to_owned()).spawn(move || {
         let _ = links.block_on(stopped);
@@ -211,6 +213,8 @@ struct Bus {
     membership: MembershipState,
     /// The policies that a member has sent while this node is joining.
     offered_policies: Option<String>,
+    /// This node's ports at the last tick.
+    announced_ports: Option<AnnouncedPorts>,
     shard_role: ShardRole,
     /// The earliest time at which this stopping node leaves its shard to others. Later restarts do not move it.
     may_leave_at: Option<Duration>,
@@ -285,6 +289,7 @@ impl Bus {
             settings,
             membership,
             offered_policies: None,
+            announced_ports: None,
             shard_role: ShardRole::new(options.keeps_data),
             may_leave_at: None,
             leader_lease: None,

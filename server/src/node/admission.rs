@@ -86,11 +86,8 @@ pub(super) fn assign_to_worker(
     };
     engine.clients.add(client.clone());
     let id = client.id;
-    let sentinel_ports = [engine.settings.sentinel_port(), engine.settings.sentinel_tls_port()];
-    // Connections within the process have the port 0.
-    let is_sentinel = client.local.port() != 0 && sentinel_ports.contains(&client.local.port());
     let mut session = Session::new(client, authenticated);
-    if is_sentinel {
+    if engine.settings.is_sentinel_port(session.client.local.port()) {
         session.kind = SessionKind::Sentinel;
     }
     let stream = match (protocol, stream) {

@@ -33,6 +33,8 @@ pub struct AnnouncedPorts {
     pub forward: PortPair,
     /// `sentinel-port` and `sentinel-tls-port`.
     pub sentinel: PortPair,
+    /// The setting `replica-announced`.
+    pub is_announced_as_replica: bool,
     /// Whether the ports are about to close, because the node is stopping.
     pub is_stopping: bool,
 }

@@ -77,6 +77,11 @@ pub struct LiveSettings {
 }
 
 impl LiveSettings {
+    /// Whether a connection's local port is `sentinel-port` or `sentinel-tls-port`. Connections without TCP have the port 0.
+    pub fn is_sentinel_port(&self, port: u16) -> bool {
+        port != 0 && (port == self.sentinel_port() || port == self.sentinel_tls_port())
+    }
+
     /// The settings at the start. `raw` is what the user wrote, for `CONFIG REWRITE`. Programs that embed a node pass
     /// the default.
     pub fn new(config: &Config, raw: RawConfig, machine: HostResources) -> LiveSettings {

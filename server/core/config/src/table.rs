@@ -427,7 +427,7 @@ settings! {
         replication("replica-serve-stale-data", switch(true)).alias(&["slave-serve-stale-data"]),
     /// The priority in INFO, for tools that choose a replica to promote: the lowest one comes first, and 0 means never.
     replica_priority: u32 = replication("replica-priority", whole(100, 0, INT)).alias(&["slave-priority"]).individual(),
-    /// Whether Sentinel tells clients about this replica.
+    /// Whether Redis Sentinel and `sentinel-port` tell clients about this replica.
     replica_announced: bool = replication("replica-announced", switch(true)).individual(),
     /// The address that the primary reports for this replica; empty means the source address of its connection.
     replica_announce_ip: String = replication("replica-announce-ip", text("")).alias(&["slave-announce-ip"]).individual(),
@@ -457,7 +457,7 @@ settings! {
     /// majority has the data that they return. CLIENT DURABILITY changes this for a connection.
     durability: Durability = replication("durability", choice("async", Durability::NAMES)).inherited(),
     /// How long a reply may wait for durability. Then the client gets an error: the write is only on the primary, or
-    /// the data that it read may still be lost.
+    /// the data that it read may still be lost. In a cluster, a reply at `quorum` waits longer if a majority has its data.
     durability_timeout: Duration =
         replication("durability-timeout", timed(SettingUnit::Millis, 1000, 1, LONG)).inherited(),
 

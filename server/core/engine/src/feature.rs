@@ -10,7 +10,7 @@ mod loader;
 use crate::Engine;
 use crate::cluster::ClusterView;
 use crate::write::WriteSubscriber;
-pub use discovery::Discovery;
+pub use discovery::{Discovery, HEARTBEAT_INTERVAL};
 use larder_base::stamp::Version;
 use larder_observe::exposition::Exposition;
 use larder_observe::trouble::Trouble;

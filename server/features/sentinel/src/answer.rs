@@ -48,7 +48,7 @@ pub struct Answer {
 pub enum NoAnswer {
     /// It does not know the cluster, or the ports of the primary, yet.
     Starting,
-    /// It reaches neither a leader nor a primary that serves.
+    /// It reaches too few nodes for a failover, and some keys are not served.
     CutOff,
     NoForwardPort,
 }
@@ -86,7 +86,7 @@ impl ClusterState<'_> {
                 continue;
             }
             let is_replica = node.id != primary.id && shard.is_some_and(|shard| shard.replicas.contains(&node.id));
-            if is_replica && node.takes_clients() {
+            if is_replica && node.ports.is_announced_as_replica && node.takes_clients() {
                 replicas.push(node.clone());
             }
             if node.id != self.view.me {

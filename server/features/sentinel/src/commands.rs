@@ -39,6 +39,7 @@ const CLIENT: Command = Command {
         client::ID,
         client::list::INFO,
         client::NO_EVICT,
+        client::REPLY,
         client::SETINFO,
         client::SETNAME,
         Command { run: tracking, ..client::tracking::TRACKING },

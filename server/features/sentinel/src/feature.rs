@@ -2,6 +2,7 @@
 
 use crate::answer::{Answer, ClusterState, NoAnswer};
 use crate::events;
+use crate::hangs::{HangDetector, hang_min};
 use crate::libraries::ReplicaNeed;
 use larder_cluster::id::Id;
 use larder_config::Config;
@@ -18,6 +19,11 @@ use larder_operations::publishing::{ChannelKind, publish_in};
 use parking_lot::Mutex;
 use std::fmt::Display;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+/// A silent primary is replaced within this many times `cluster-node-timeout`.
+const FAILOVER_TIMEOUTS_MAX: u32 = 5;
 
 /// Adds the feature to a node that has `sentinel-port` or `sentinel-tls-port`.
 pub fn install(features: &mut Features, config: &Config) {
@@ -29,10 +35,12 @@ pub fn install(features: &mut Features, config: &Config) {
         switches: 0,
         left_at_ms: None,
         delays_stop: false,
+        cut_off_at_ms: None,
     };
     let sentinel = Arc::new(Sentinel {
         name: config.sentinel_name.clone(),
         subscriptions: PubSub::default(),
+        hangs: HangDetector::new(),
         state: Mutex::new(state),
     });
     features.discovery = Some(sentinel.clone());
@@ -43,6 +51,7 @@ pub struct Sentinel {
     /// The setting `sentinel-name`.
     pub name: String,
     subscriptions: PubSub,
+    hangs: HangDetector,
     state: Mutex<SentinelState>,
 }
 
@@ -57,6 +66,8 @@ struct SentinelState {
     left_at_ms: Option<u64>,
     /// Whether clients may still be on their way from here to that node.
     delays_stop: bool,
+    /// Since when the node is cut off, in `Clock::steady_ms`.
+    cut_off_at_ms: Option<u64>,
 }
 
 impl Sentinel {
@@ -97,9 +108,11 @@ impl Sentinel {
         }
         let has_just_left = state.left_at_ms.is_some_and(|at_ms| now_ms < at_ms + MOVING_SECONDS * 1000);
         state.delays_stop = has_just_left && !forward_port_clients(engine).is_empty();
-        drop(state);
         if matches!(current, Err(NoAnswer::CutOff)) {
-            self.disconnect_clients(engine);
+            let since_ms = *state.cut_off_at_ms.get_or_insert(now_ms);
+            self.send_clients_away(engine, Duration::from_millis(now_ms.saturating_sub(since_ms)));
+        } else {
+            state.cut_off_at_ms = None;
         }
     }
 
@@ -117,20 +130,26 @@ impl Sentinel {
         }
     }
 
-    /// Makes the clients of a node that is cut off ask again, which many do only after a lost connection. It is repeated,
-    /// since the other nodes name this one until they have replaced it.
-    fn disconnect_clients(&self, engine: &Engine) {
+    fn disconnect_subscribers(&self, is_affected: impl Fn(&Client) -> bool) {
         let disconnect = |_: &[u8], subscribers: &Subscribers| {
             for client in subscribers.iter() {
-                client.kill();
+                if is_affected(client) {
+                    client.kill();
+                }
             }
         };
         self.subscriptions.channels.each(disconnect);
         self.subscriptions.patterns.each(disconnect);
-        if !engine.settings.cluster_allow_reads_when_down() {
-            for client in forward_port_clients(engine) {
-                client.kill();
-            }
+    }
+
+    /// Makes the clients of a node that is cut off ask again, which many do only after a lost connection. It is repeated
+    /// while the other nodes may still name this one.
+    fn send_clients_away(&self, engine: &Engine, cut_off_for: Duration) {
+        self.disconnect_subscribers(|_| true);
+        let may_be_named =
+            cut_off_for < engine.settings.cluster_node_timeout().max(Duration::from_secs(1)) * FAILOVER_TIMEOUTS_MAX;
+        if may_be_named && !engine.settings.cluster_allow_reads_when_down() {
+            disconnect_forward_port(engine);
         }
     }
 }
@@ -138,18 +157,28 @@ impl Sentinel {
 /// Whether the node's knowledge of its cluster can be trusted.
 fn check_contact(engine: &Engine, view: &ClusterView) -> Result<(), NoAnswer> {
     let availability = Availability::of(&engine.cluster, view);
-    match availability.own_state() {
-        ServingState::NotInCluster => Err(NoAnswer::Starting),
-        // With a leader, a primary's lease has only lapsed for a moment, or its successor is on its way.
-        ServingState::NoMajority if availability.control.leadership == Leadership::Lost => Err(NoAnswer::CutOff),
-        ServingState::NoMajority | ServingState::Serving => Ok(()),
+    let own_state = availability.own_state();
+    if own_state == ServingState::NotInCluster {
+        return Err(NoAnswer::Starting);
     }
+    // With a leader, what is not served is about to be, or is no better elsewhere.
+    if availability.control.leadership != Leadership::Lost {
+        return Ok(());
+    }
+    let lacks_other_shards = !availability.has_majority() && !availability.unserved_shards().is_empty();
+    if own_state == ServingState::NoMajority || lacks_other_shards { Err(NoAnswer::CutOff) } else { Ok(()) }
 }
 
 fn forward_port_clients(engine: &Engine) -> Vec<Arc<Client>> {
     let mut clients = engine.clients.all();
     clients.retain(|client| engine.cluster.is_forward_port(client.local.port()));
     clients
+}
+
+fn disconnect_forward_port(engine: &Engine) {
+    for client in forward_port_clients(engine) {
+        client.kill();
+    }
 }
 
 fn log_refusal(reason: NoAnswer) {
@@ -178,6 +207,19 @@ impl Discovery for Sentinel {
         // Redisson waits for this many replicas to have a lock.
         ShownRole::Primary { replicas: state.synced_replicas }
     }
+
+    fn note_running(&self, engine: &Engine) {
+        let hang_min = hang_min(engine.cluster.view().is_primary, engine.settings.cluster_node_timeout());
+        self.hangs.beat(engine.cluster.now(), hang_min, || disconnect_forward_port(engine));
+    }
+
+    fn holds_requests(&self, engine: &Engine, client: &Client) -> bool {
+        if !engine.cluster.is_forward_port(client.local.port()) {
+            return false;
+        }
+        // In this order, a connection that was closed before the end of the hold is seen as closed.
+        self.hangs.holds_requests(engine.cluster.now()) || client.is_killed()
+    }
 }
 
 impl Feature for Sentinel {
@@ -187,8 +229,12 @@ impl Feature for Sentinel {
     }
 
     fn handle(&self, engine: &Engine, event: NodeEvent<'_>) {
-        if matches!(event, NodeEvent::RoleSettled | NodeEvent::PeersUpdated) {
-            self.refresh(engine);
+        match event {
+            NodeEvent::RoleSettled | NodeEvent::PeersUpdated => self.refresh(engine),
+            NodeEvent::SettingsChanged if engine.users.need_login() && !engine.settings.sentinel_without_password() => {
+                self.disconnect_subscribers(|client| client.awaits_login.load(Relaxed));
+            }
+            _ => {}
         }
     }
 

@@ -12,6 +12,7 @@ mod answer;
 mod commands;
 mod events;
 mod feature;
+mod hangs;
 mod info;
 mod libraries;
 mod queries;

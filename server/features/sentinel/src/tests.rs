@@ -17,7 +17,7 @@ struct Knowledge {
 
 fn ports_of(number: u8) -> AnnouncedPorts {
     let pair = |base: u16| PortPair { plain: base + u16::from(number), tls: base + 10 + u16::from(number) };
-    AnnouncedPorts { forward: pair(7100), sentinel: pair(7200), is_stopping: false }
+    AnnouncedPorts { forward: pair(7100), sentinel: pair(7200), is_announced_as_replica: true, is_stopping: false }
 }
 
 impl Knowledge {

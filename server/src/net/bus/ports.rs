@@ -1,11 +1,13 @@
-//! Exchanges [announced ports](larder_cluster::announced_ports) with the other nodes.
+//! What `sentinel-port` needs from the bus: the [ports](larder_cluster::announced_ports) of the other nodes, and a heartbeat.
 
 use super::Bus;
 use larder_cluster::announced_ports::{AnnouncedPorts, PortPair};
 use larder_cluster::bus::{Message, PeerIdentity};
 use larder_cluster::id::Id;
 use larder_cluster::version::ProtocolVersion;
-use larder_engine::feature::NodeEvent;
+use larder_engine::Engine;
+use larder_engine::feature::{HEARTBEAT_INTERVAL, NodeEvent};
+use std::sync::Arc;
 
 /// Ticks between two rounds of requests.
 const ROUND_TICKS: u64 = 4;
@@ -13,21 +15,31 @@ const ROUND_TICKS: u64 = 4;
 /// Nodes that are asked in one round.
 const REQUESTS_MAX: usize = 32;
 
+/// Runs on the thread of the leases, until its runtime ends.
+pub(super) async fn send_heartbeats(engine: Arc<Engine>) {
+    while let Some(discovery) = &engine.features.discovery {
+        discovery.note_running(&engine);
+        tokio::time::sleep(HEARTBEAT_INTERVAL).await;
+    }
+}
+
 impl Bus {
     fn own_ports(&self) -> AnnouncedPorts {
         let settings = &self.engine.settings;
         AnnouncedPorts {
             forward: PortPair { plain: settings.forward_port(), tls: settings.forward_tls_port() },
             sentinel: PortPair { plain: settings.sentinel_port(), tls: settings.sentinel_tls_port() },
+            is_announced_as_replica: settings.replica_announced(),
             is_stopping: self.engine.cluster.is_leaving(),
         }
     }
 
-    /// Called at every tick. A node with `sentinel-port` asks for the ports that it lacks, and a stopping node tells such
-    /// nodes. Both repeat that, since messages may get lost.
+    /// Called at every tick. A node with `sentinel-port` asks for the ports that it lacks. Every node tells such nodes about
+    /// a change, and repeats that while it stops, since messages may get lost.
     pub(super) fn exchange_ports(&mut self) {
         let ports = self.own_ports();
-        if ports.is_stopping {
+        let has_changed = self.announced_ports.replace(ports).is_some_and(|before| before != ports);
+        if has_changed || ports.is_stopping {
             let sentinels = self.engine.cluster.ports.lock().sentinels();
             for id in sentinels {
                 if id != self.identity.node {
@@ -35,7 +47,7 @@ impl Bus {
                 }
             }
         }
-        if !ports.sentinel.is_open() || !ports.is_stopping && !self.ticks.is_multiple_of(ROUND_TICKS) {
+        if !ports.sentinel.is_open() || !has_changed && !self.ticks.is_multiple_of(ROUND_TICKS) {
             return;
         }
         for id in self.nodes_to_ask(ports) {

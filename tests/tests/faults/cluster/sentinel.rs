@@ -1,16 +1,21 @@
 //! `sentinel-port`. `tests/clients/run discovery` takes real clients through the same faults, beside Redis's Sentinels.
 
+use crate::cluster::load::StopOnDrop;
 use crate::cluster::{side_by_side, under_load};
 use larder_client::resp::Reply;
 use larder_client::{Client, cmd};
 use larder_tests::cluster::{Cluster, Route, on_a_network};
-use larder_tests::{Launch, Node, TestClient, free_address, kill_with_test, programs, render, runtime, wait_until};
+use larder_tests::{
+    Launch, Node, TestClient, free_address, kill_with_test, programs, render, runtime, split, wait_until,
+};
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Child, Stdio};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
 
-const ONE_SHARD: &[(&str, &str)] = &[("--cluster-replicas", "2"), ("--cluster-node-timeout", "3000")];
+const ONE_SHARD: &[(&str, &str)] = &[("--cluster-replicas", "2")];
+/// For tests that wait until a node counts as failed.
+const QUICK_FAILOVER: &[(&str, &str)] = &[("--cluster-replicas", "2"), ("--cluster-node-timeout", "3000")];
 const ASK: &str = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
 
 /// Three nodes that all have a `forward-port` and a `sentinel-port`.
@@ -236,6 +241,8 @@ fn no_key_and_no_message_is_reachable() {
 
     sentinel.check_matches("HELLO 3", "{*");
     sentinel.check("CLIENT TRACKING ON BCAST", "OK");
+    let redirect = format!("CLIENT TRACKING ON BCAST REDIRECT {}", sentinel.int("CLIENT ID"));
+    app.check(&redirect, "ERR The client ID you want redirect to does not exist");
     sentinel.send("PSUBSCRIBE *");
     sentinel.expect(r#">["psubscribe", "*", 1]"#);
     sentinel.send("SUBSCRIBE +switch-master");
@@ -278,7 +285,11 @@ fn the_port_has_the_users_and_limits_of_the_node() {
 
     let listed = admin.text("CLIENT LIST");
     assert!(listed.contains(&format!("addr={} ", client.own_address())), "{listed}");
-    admin.check("CONFIG SET sentinel-without-password no requirepass ''", "OK");
+    let mut subscriber = group.subscriber(0);
+    admin.check("CONFIG SET sentinel-without-password no", "OK");
+    subscriber.expect_closed();
+    client.check("PING", r#"["pong", ""]"#);
+    admin.check("CONFIG SET requirepass ''", "OK");
     admin.check("CONFIG SET maxclients 2", "OK");
     group.sentinel(0).expect("ERR max number of clients reached");
 }
@@ -302,7 +313,7 @@ fn the_port_answers_during_a_pause_and_a_long_script() {
 #[test]
 fn all_nodes_announce_the_successor_of_a_killed_primary() {
     let _permit = side_by_side();
-    let mut group = Group::start(ONE_SHARD);
+    let mut group = Group::start(QUICK_FAILOVER);
     let [old, one, other] = group.roles();
     assert_eq!(old, group.cluster.primary_of("key"));
     let mut subscribers = [one, other].map(|node| group.subscriber(node));
@@ -322,6 +333,43 @@ fn all_nodes_announce_the_successor_of_a_killed_primary() {
     group.cluster.run(old);
     group.wait_for(new, "SENTINEL SENTINELS mymaster", &format!(r#""port", "{}""#, group.sentinels[old].port()));
     group.cluster.wait_until("the returned node names the primary", |_| group.named_by(old) == Some(new));
+}
+
+#[test]
+fn a_node_that_has_hung_forwards_no_request_from_that_time() {
+    let _permit = side_by_side();
+    let mut group = Group::start(QUICK_FAILOVER);
+    for role in [1, 0] {
+        group.cluster.wait_until_healthy();
+        let hanging = group.roles()[role];
+        let other = (hanging + 1) % 3;
+        let mut open = group.plain(hanging);
+        open.check("SET key first", "OK");
+        group.cluster.pause(hanging);
+        let mut new = group.plain(hanging);
+        open.send("SET key abandoned");
+        new.send("DEL key");
+        group.wait_for(other, "SENTINEL SENTINELS mymaster", "s_down");
+        group.cluster.wait_until("a newer write succeeds", |_| group.plain(other).text("SET key newer") == "OK");
+        group.cluster.resume(hanging);
+        open.expect_closed();
+        new.expect_closed();
+        group.cluster.wait_until_healthy();
+        group.plain(other).check("GET key", "newer");
+    }
+}
+
+#[test]
+fn a_wait_follows_the_hand_over_of_its_primary() {
+    let _permit = side_by_side();
+    let group = Group::start(ONE_SHARD);
+    let [old, new, _] = group.roles();
+    let mut client = group.plain(old);
+    client.check("SET lock taken", "OK");
+    client.send("WAIT 3 5000");
+    wait_until("it waits", || group.plain(old).text("INFO clients").contains("blocked_clients:1"));
+    group.cluster.client(new).check("CLUSTER FAILOVER", "OK");
+    client.expect("2");
 }
 
 #[test]
@@ -346,6 +394,11 @@ fn replicas_are_named_only_to_libraries_that_need_one() {
         client.check(&format!("SET key {library}"), "OK");
         client.check("GET key", library);
     }
+    let mut client = group.sentinel(primary);
+    client.check("CLIENT SETINFO lib-name rueidis", "OK");
+    client.check_matches("SUBSCRIBE +sdown", "*subscribe*");
+    group.cluster.client(replica).check("CONFIG SET replica-announced no", "OK");
+    client.expect_matches(&format!(r#"["message", "+sdown", "slave {} *"#, group.forward[replica]));
 }
 
 /// Stops the named node while the Rust client writes. The node announces its successor itself.
@@ -374,6 +427,7 @@ fn check_planned_stop(flags: &[(&str, &str)]) {
     };
     let acknowledged = std::thread::scope(|scope| {
         let writer = scope.spawn(write);
+        let stop = StopOnDrop(&is_done);
         wait_until("the client writes", || group.plain(other).int("DBSIZE") > 20);
         let mut subscriber = group.subscriber(old);
         group.cluster.stop(old);
@@ -381,7 +435,7 @@ fn check_planned_stop(flags: &[(&str, &str)]) {
         subscriber.expect(&group.switch_message(old, new));
         let before = group.plain(new).int("DBSIZE");
         wait_until("the client writes again", || group.plain(new).int("DBSIZE") > before + 20);
-        is_done.store(true, SeqCst);
+        drop(stop);
         writer.join().unwrap()
     });
     group.plain(other).check(&format!("EXISTS {}", acknowledged.join(" ")), &acknowledged.len().to_string());
@@ -402,7 +456,7 @@ fn a_stopping_primary_without_replicas_sends_its_clients_to_another_shard() {
 fn a_node_that_is_cut_off_sends_its_clients_to_the_others() {
     let _permit = side_by_side();
     on_a_network(3, |network| {
-        let group = Group::run(Cluster::prepare_on(network, ONE_SHARD));
+        let group = Group::run(Cluster::prepare_on(network, QUICK_FAILOVER));
         let [old, one, other] = group.roles();
         let mut idle = group.plain(old);
         idle.check("SET key value", "OK");
@@ -421,6 +475,30 @@ fn a_node_that_is_cut_off_sends_its_clients_to_the_others() {
         network.heal();
         group.cluster.wait_until("it names the new primary", |_| group.named_by(old) == Some(new));
         group.plain(old).check("SET key later", "OK");
+    });
+}
+
+#[test]
+#[cfg_attr(any(missing = "namespaces", missing = "ip"), ignore = "needs namespaces and ip")]
+fn a_shard_that_is_cut_off_whole_sends_its_clients_to_the_majority() {
+    let _permit = side_by_side();
+    on_a_network(3, |network| {
+        let flags = [("--cluster-replicas", "0"), ("--cluster-node-timeout", "2000"), ("--forward-timeout", "100")];
+        let group = Group::run(Cluster::prepare_on(network, &flags));
+        let [old, one, other] = group.roles();
+        let key = (0..100).map(|number| format!("key{number}")).find(|key| group.cluster.primary_of(key) == old);
+        let mut idle = group.plain(old);
+        for node in [one, other] {
+            network.set_both(old, node, Route::CUT);
+        }
+        group.successor_of(old);
+        idle.expect_closed();
+        group.sentinel(old).check_matches(ASK, "LOADING this node is cut off*");
+        // Clients that know only this node keep the keys of its shard.
+        let blocks = format!("BLPOP {} 1", key.unwrap());
+        group.cluster.wait_until("connections stay open again", |_| {
+            group.plain(old).connection().call(&split(&blocks)).is_ok_and(|reply| render(&reply) == "nil")
+        });
     });
 }
 

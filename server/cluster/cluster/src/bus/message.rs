@@ -277,13 +277,14 @@ fn write_ports(to: &mut ByteWriter, ports: &AnnouncedPorts) {
     for pair in [ports.forward, ports.sentinel] {
         to.number(pair.plain.into()).number(pair.tls.into());
     }
-    to.flag(ports.is_stopping);
+    to.flag(ports.is_announced_as_replica).flag(ports.is_stopping);
 }
 
 fn read_ports(from: &mut ByteReader<'_>) -> Result<AnnouncedPorts, DecodeError> {
     Ok(AnnouncedPorts {
         forward: PortPair { plain: from.small()?, tls: from.small()? },
         sentinel: PortPair { plain: from.small()?, tls: from.small()? },
+        is_announced_as_replica: from.flag()?,
         is_stopping: from.flag()?,
     })
 }

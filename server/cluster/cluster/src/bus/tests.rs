@@ -1,6 +1,7 @@
 //! Tests of the handshake and of the messages after it.
 
 use super::*;
+use crate::announced_ports::{AnnouncedPorts, PortPair};
 use crate::control_plane::HealthSummary;
 use crate::id::{Id, ShardId};
 use crate::meeting::Invitation;
@@ -211,9 +212,9 @@ fn messages() -> impl Strategy<Value = Message> {
         ),
         any::<u64>().prop_map(|incarnation| Message::PrepareStop { incarnation }),
         "[a-z ]{0,20}".prop_map(Message::Policies),
-        any::<([u16; 4], bool, bool)>().prop_map(|(numbers, is_stopping, is_request)| {
-            let pair = |at: usize| crate::announced_ports::PortPair { plain: numbers[at], tls: numbers[at + 1] };
-            let ports = crate::announced_ports::AnnouncedPorts { forward: pair(0), sentinel: pair(2), is_stopping };
+        any::<([u16; 4], [bool; 3])>().prop_map(|(numbers, [is_announced_as_replica, is_stopping, is_request])| {
+            let pair = |at: usize| PortPair { plain: numbers[at], tls: numbers[at + 1] };
+            let ports = AnnouncedPorts { forward: pair(0), sentinel: pair(2), is_announced_as_replica, is_stopping };
             Message::Ports { ports, is_request }
         }),
         (any::<u64>(), any::<u16>(), any::<bool>(), "[a-z0-9.]{0,20}").prop_map(|(number, bus_port, is_on, host)| {

@@ -123,7 +123,9 @@ impl<'a> TrackingArgs<'a> {
                 }
                 let id = u64::try_from(args.int()?).unwrap_or(0);
                 // The target may disconnect later, but a missing one is most likely a mistake.
-                if cx.engine.clients.get(id).is_none() {
+                // Names of keys must not reach `sentinel-port`.
+                let target = cx.engine.clients.get(id);
+                if target.is_none_or(|target| cx.engine.settings.is_sentinel_port(target.local.port())) {
                     return Err(ErrorReply::text("ERR The client ID you want redirect to does not exist"));
                 }
                 options.redirect = id;

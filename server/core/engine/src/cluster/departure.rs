@@ -26,6 +26,8 @@ pub(super) struct DepartureState {
     is_withdrawing: AtomicBool,
     /// Until when the node waits for its successor to serve, in `Clock::steady_ms`.
     successor_awaited_until_ms: AtomicU64,
+    /// Whether the node's last time as a primary has ended with a hand-over.
+    pub(super) has_handed_over: AtomicBool,
 }
 
 impl Cluster {
@@ -81,6 +83,12 @@ impl Cluster {
     /// Notes that the node has handed its shard to a replica.
     pub fn set_handed_over(&self, steady_ms: u64) {
         self.leaving.successor_awaited_until_ms.store(steady_ms + SUCCESSOR_AWAITED_MAX_MS, Relaxed);
+        self.leaving.has_handed_over.store(true, Relaxed);
+    }
+
+    /// Whether the node is a former primary whose successor got all its writes.
+    pub fn has_handed_over(&self) -> bool {
+        self.leaving.has_handed_over.load(Relaxed)
     }
 
     /// Notes that a primary has accepted this node as its replica, which it does only while it serves.

@@ -399,6 +399,7 @@ impl Cluster {
         if !view.is_primary {
             self.lease_awaited_until_us.store(0, Relaxed);
         } else if view.led_epoch() != self.view().led_epoch() {
+            self.leaving.has_handed_over.store(false, Relaxed);
             let until = self.now() + LEASE_AWAITED_MAX;
             self.lease_awaited_until_us.store(until.as_micros() as u64, Relaxed);
         }

@@ -232,6 +232,7 @@ impl Call<'_> {
             }
             Gate::UserLimits => return self.pass_user_limits(info, session),
             Gate::Permissions => return self.pass_permissions(caller, info, session),
+            Gate::Resumed => return Ok(self.retry_soon()),
             Gate::ConnectionLimits => self.admit_connection(info, session)?,
             Gate::Cluster => return self.pass_cluster_gate(caller, info, flags, session),
             // The first primary has decided for all.

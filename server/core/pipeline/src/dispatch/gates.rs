@@ -63,6 +63,8 @@ gates! { |engine, session, slot_access|
     Permissions: session.is_restricted(),
     /// The connection belongs to another node, or stands for another connection.
     Peer: session.is_detached() || matches!(session.kind, SessionKind::Primary | SessionKind::SlotImport),
+    /// The node has just hung for so long that its clients may have moved to another one.
+    Resumed: engine.features.discovery.as_ref().is_some_and(|it| it.holds_requests(engine, &session.client)),
     /// Rules limit the number of connections that use their keys.
     ConnectionLimits: engine.rules.has_connection_limits(),
     /// This node serves no writes, slots are being handed over, or keys are being renamed.

@@ -4,18 +4,43 @@ use super::{ClosedGates, Gate};
 use crate::dispatch::BatchEnd;
 use crate::testing::TestClient;
 use larder_commands::table;
+use larder_engine::Engine;
+use larder_engine::clients::Client;
 use larder_engine::cluster::CachedView;
+use larder_engine::feature::{Discovery, Features};
+use larder_engine::pubsub::PubSub;
+use larder_engine::replication::ShownRole;
 use larder_engine::saving::SaveError;
 use larder_engine::session::{AfterInterruption, ForwardedClients, SessionKind};
 use larder_persist::rdb::RdbVersion;
 use larder_persist::rdb::file_write::{EntryEncoder, SnapshotFormat};
 use larder_store::snapshot::SnapshotEncoder;
 use larder_wire::slot;
+use std::sync::Arc;
 
 /// Runs several lines as one batch.
 fn run_all(client: &mut TestClient, lines: &[&str]) -> String {
     let replies = client.call_all(lines);
     String::from_utf8_lossy(&replies).trim_end().replace("\r\n", " ")
+}
+
+/// The discovery of a node that has just hung.
+struct AfterHang(PubSub);
+
+impl Discovery for AfterHang {
+    fn subscriptions(&self) -> &PubSub {
+        &self.0
+    }
+
+    fn shown_role(&self, _: &Client) -> ShownRole {
+        ShownRole::Actual
+    }
+
+    fn note_running(&self, _: &Engine) {}
+
+    fn holds_requests(&self, _: &Engine, _: &Client) -> bool {
+        true
+    }
 }
 
 /// A connection for which a gate is closed, and its replies to `SET b 1` and `GET b`.
@@ -41,6 +66,11 @@ fn with_closed(gate: Gate) -> (TestClient, Option<TestClient>, &'static str) {
         Gate::Peer => {
             client.session.kind = SessionKind::SlotImport;
             "+OK $1 1"
+        }
+        Gate::Resumed => {
+            let discovery: Arc<dyn Discovery> = Arc::new(AfterHang(PubSub::default()));
+            client = TestClient::with_features(Features { discovery: Some(discovery), ..Features::default() });
+            ""
         }
         Gate::ConnectionLimits => {
             client.check("CACHE.RULE SET b max-connections 1", "+OK");

@@ -19,6 +19,11 @@ impl Call<'_> {
         session: &mut Session,
     ) -> Result<CommandRoute, ErrorReply> {
         let applies_to_cluster = session.applies_to_cluster(self.engine);
+        if applies_to_cluster && self.engine.cluster.has_handed_over() && session.pending.take_acks().is_some() {
+            // The replicas have left during the wait. They follow the successor, which has the writes and can count them.
+            session.client.take_unblocked();
+            self.engine.replication.cancel_ack_wait(session.client.id);
+        }
         let has_forwarded = session.forwarding.as_ref().is_some_and(|forwarding| forwarding.written.has_forwarded);
         let offset = session.client.last_write_offset.load(Relaxed);
         let is_about_this_node = !has_forwarded && (!applies_to_cluster || view.is_primary && offset > 0);
