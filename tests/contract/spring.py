@@ -18,7 +18,7 @@ from app_process import Process, start_processes
 from children import Children
 from clients import CLIENTS, SPRING, TARGET
 from larder_cluster import Node
-from spring_setups import check_prefix, check_sentinel
+from spring_setups import check_prefix, check_sentinel, check_sentinel_port
 
 HERDS = 10
 HERD_SIZE = 20
@@ -136,6 +136,7 @@ async def check_setups(options: argparse.Namespace) -> None:
             await check_prefix(jvm, options.larder)
             await check_prefix(jvm, options.redis)
             await check_sentinel(jvm, options.larder, options.redis)
+            await check_sentinel_port(jvm, options.larder)
 
 
 def main() -> None:

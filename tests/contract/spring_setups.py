@@ -6,7 +6,8 @@ from pathlib import Path
 
 from app_process import Process
 from children import Children, wait_for
-from larder_cluster import Node, free_ports
+from connection import Connection
+from larder_cluster import Node, free_ports, make_founders
 from steps import eventually
 
 
@@ -77,4 +78,39 @@ async def check_sentinel(jvm: Process, larder: Path, redis: Path) -> None:
         children.kill("sentinel")
         new.call("CLIENT", "KILL", "TYPE", "normal")
         await caches_on(jvm, new, "without-sentinel")
+        await jvm.call("close")
+
+
+async def check_sentinel_port(jvm: Process, larder: Path) -> None:
+    """The nodes of a cluster are the Sentinels, and the first of them is killed as the primary."""
+    with Children() as children:
+        nodes = [Node(children, larder, "--workers", 1) for _ in range(3)]
+        make_founders(nodes, replicas=2)
+        ports = {node: free_ports(2) for node in nodes}
+        for node, (forward, sentinel) in ports.items():
+            node.flags += ["--forward-port", forward, "--sentinel-port", sentinel]
+            node.run()
+        for node in nodes:
+            wait_for("the node answers", lambda node=node: "status:ok" in node.ask("INFO", "discovery"))
+        old = next(node for node in nodes if node.call("ROLE")[0] == "master")
+        others = [node for node in nodes if node is not old]
+
+        def wait_for_replicas(count: str) -> None:
+            wait_for(f"{count} are in sync", lambda: Connection(ports[old][0]).info()["connected_slaves"] == count)
+
+        wait_for_replicas("2")
+        addresses = ",".join(f"{node.host}:{ports[node][1]}" for node in [old, *others])
+        settings = ["spring.data.redis.sentinel.master=mymaster", f"spring.data.redis.sentinel.nodes={addresses}"]
+        assert await jvm.call("open", old.port, *settings) == "ok"
+        await caches_on(jvm, old, "k")
+        children.signal(others[0].name, signal.SIGSTOP)
+        assert await jvm.call("invalidate") == "ok", "a replica that hangs fails the call"
+        wait_for_replicas("1")
+        children.signal(others[0].name, signal.SIGCONT)
+        wait_for_replicas("2")
+        old.kill()
+        wait_for("a replica takes over", lambda: others[0].ask("SET", "probe", 1) == "OK")
+        await caches_on(jvm, others[0], "after-failover")
+        await evict(jvm, "after-failover")
+        assert not others[0].call("EXISTS", "c::after-failover")
         await jvm.call("close")

@@ -7,7 +7,8 @@ import org.springframework.dao.InvalidDataAccessApiUsageException;
 /** An error that the server has sent. Its message begins with its code. */
 final class ErrorReply extends InvalidDataAccessApiUsageException {
     private static final long serialVersionUID = 1;
-    private static final Set<String> OUTAGE_CODES = Set.of("CLUSTERDOWN", "MASTERDOWN", "LOADING", "BUSY", "READONLY");
+    private static final Set<String> OUTAGE_CODES =
+            Set.of("CLUSTERDOWN", "MASTERDOWN", "LOADING", "BUSY", "READONLY", "NOTDURABLE");
 
     ErrorReply(String message) {
         super(message);
