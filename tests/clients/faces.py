@@ -207,9 +207,13 @@ class Larder(Shards):
 def client_command(client: str) -> list[str]:
     if client in ("go-redis", "rueidis"):
         return [str(BUILT / "go/faces"), client]
+    return java_command(f"{client.capitalize()}Checks")
+
+
+def java_command(main_class: str) -> list[str]:
     classpath = f"{BUILT}/java/classes:{(BUILT / 'java/classpath').read_text()}"
     options = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx256m"]
-    return ["java", *options, "-cp", classpath, f"faces.{client.capitalize()}Checks"]
+    return ["java", *options, "-cp", classpath, f"faces.{main_class}"]
 
 
 def run_round(client: subprocess.Popen[str], step: str) -> str:

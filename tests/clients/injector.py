@@ -1,10 +1,24 @@
 """Builds and controls the network fault injector. tests/network/src/main.rs describes its arguments."""
 
 import functools
+import os
 import subprocess
+import sys
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
+# Set once this program runs in its own namespaces.
+ISOLATED = "LARDER_TEST_ISOLATED"
+
+
+def isolate() -> None:
+    """Restarts this program in network and mount namespaces of its own."""
+    if os.environ.get(ISOLATED) != str(os.getpid()):
+        unshare = ["unshare", "--net", "--mount", *([] if os.geteuid() == 0 else ["--map-root-user"])]
+        if subprocess.run([*unshare, "true"], check=False).returncode != 0:
+            sys.exit("cannot create namespaces: run this as root, or allow user namespaces")
+        os.execvpe("unshare", [*unshare, sys.executable, *sys.argv], os.environ | {ISOLATED: str(os.getpid())})
+    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
 
 
 @functools.cache

@@ -7,6 +7,7 @@ no snapshots, so all data has to travel between the two versions.
   primaries-first   old replicas take over first, and new nodes follow them
   rollback          three new nodes become primaries, and then get the old binary back
   grow              a shard of two new nodes joins while the primaries are old, and takes slots from them
+  sentinel          new nodes have `sentinel-port`, and a client of it writes after each restart. Ends with a rollback of the primaries
 """
 
 import json
@@ -17,9 +18,10 @@ import traceback
 from pathlib import Path
 
 from children import PATIENCE, Children
-from larder_cluster import Cluster, find_program
+from larder_cluster import Cluster, find_program, free_ports
 from redis import Redis
 from redis.cluster import RedisCluster
+from redis.sentinel import Sentinel
 
 WRITERS = 3
 # Keys of each type that are written once, and keys of each writer.
@@ -131,6 +133,33 @@ def check_forwarding(cluster):
             assert client.mget(values) == list(values.values()), f"node {node.port} returns other values"
 
 
+def set_sentinel_port(ports, node, is_on):
+    """Adds or removes a node's last flags. `ports` has the `sentinel-port` of each node that has one."""
+    if is_on:
+        forward, ports[node] = free_ports(2)
+        node.flags += ["--forward-port", forward, "--sentinel-port", ports[node]]
+    elif ports.pop(node, None):
+        del node.flags[-4:]
+
+
+def check_discovery(cluster, ports):
+    """All nodes with the port name the same node, which serves all keys, whichever version the primaries and the leader run."""
+    sentinels = Sentinel([("127.0.0.1", port) for port in ports.values()], socket_timeout=PATIENCE)
+
+    def do_all_agree():
+        if not all("status:ok" in node.ask("INFO", "discovery") for node in ports):
+            return False
+        states = [sentinel.sentinel_master("mymaster") for sentinel in sentinels.sentinels]
+        seen = {(state["port"], state["num-other-sentinels"]) for state in states}
+        return seen == {(states[0]["port"], len(ports) - 1)}
+
+    cluster.wait_until("all name the same node", do_all_agree)
+    client = sentinels.master_for("mymaster", decode_responses=True)
+    values = {f"discovered:{number}": str(time.monotonic()) for number in range(20)}
+    client.mset(values)
+    assert client.mget(values) == list(values.values())
+
+
 def differences(node, expected, slot_of):
     """The mismatches in the node's own copy of its shard."""
     view = topology(node)
@@ -172,7 +201,9 @@ def upgrade(cluster, writers, order, old, new):
         "primaries-first": [(primaries, new), (replicas, new)],
         "rollback": [(replicas, new), (primaries, old), (replicas, old)],
         "grow": [(replicas, new), (primaries, new)],
+        "sentinel": [(replicas, new), (primaries, new), (primaries, old)],
     }
+    sentinel_ports = {}
     for nodes, binary in stages[order]:
         if order == "grow" and nodes is primaries:
             print(f"{order}: adding a shard with {Path(new).name}", flush=True)
@@ -180,8 +211,11 @@ def upgrade(cluster, writers, order, old, new):
         for node in nodes:
             wait_for_load(cluster, writers)
             print(f"{order}: restarting node {node.port} with {Path(binary).name}", flush=True)
+            set_sentinel_port(sentinel_ports, node, order == "sentinel" and binary == new)
             restart(cluster, node, binary)
             check_forwarding(cluster)
+            if sentinel_ports:
+                check_discovery(cluster, sentinel_ports)
     wait_for_load(cluster, writers)
     for writer in writers:
         writer.stopping.set()

@@ -3,6 +3,7 @@
 //	faces go-redis|rueidis standalone|cluster PORT
 //
 // For each line of input, it runs a round of checks and prints "ok" or the failures.
+// With the arguments "sentinel HOST:PORT,...", it runs the writers of discovery/main.py instead.
 package main
 
 import (
@@ -21,6 +22,9 @@ const patience = 15 * time.Second
 var ctx = context.Background()
 
 func main() {
+	if len(os.Args) == 3 && os.Args[1] == "sentinel" {
+		runSentinelWriters(strings.Split(os.Args[2], ","))
+	}
 	if len(os.Args) != 4 {
 		log.Fatal("usage: faces go-redis|rueidis standalone|cluster PORT")
 	}
