@@ -13,7 +13,6 @@ app.conf.update(
     broker_transport_options={
         "master_name": "mymaster",
         "socket_timeout": 3,
-        "retry_on_timeout": True,
         "sentinel_kwargs": {"socket_timeout": 1},
         # A task whose worker has lost its connection runs again after this time.
         "visibility_timeout": 5,
@@ -36,8 +35,7 @@ def log_unrecorded_tasks() -> None:
     def logged_append(self: QoS, message: Message, tag: str) -> None:
         try:
             append(self, message, tag)
-        except Exception as error:
-            say(f"cannot record a task: {error!r}")
+        except Exception:
             say(f"dropped celery {message.decode()[0][0]}")
             raise
 

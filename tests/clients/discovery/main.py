@@ -3,6 +3,7 @@
 Each of three machines has a Larder node, or a Redis and its Sentinel. Both servers give up on a primary after 3 s. A writer
 prints `write NAME NUMBER MILLISECONDS ok` for each acknowledged key `NAME:NUMBER`. Its gap is the longest time without a
 write that the final primary has. Celery and BullMQ run on Larder alone, at `quorum`, and print `done NAME NUMBER`.
+A task that Celery has received and then drops itself is counted apart.
 
 `tests/clients/run discovery` builds the clients. Exits with 1 if Larder is slower, or loses what it must not.
 """
