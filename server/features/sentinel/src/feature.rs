@@ -149,7 +149,9 @@ impl Sentinel {
         let may_be_named =
             cut_off_for < engine.settings.cluster_node_timeout().max(Duration::from_secs(1)) * FAILOVER_TIMEOUTS_MAX;
         if may_be_named && !engine.settings.cluster_allow_reads_when_down() {
-            disconnect_forward_port(engine);
+            for client in forward_port_clients(engine) {
+                client.kill();
+            }
         }
     }
 }
@@ -173,12 +175,6 @@ fn forward_port_clients(engine: &Engine) -> Vec<Arc<Client>> {
     let mut clients = engine.clients.all();
     clients.retain(|client| engine.cluster.is_forward_port(client.local.port()));
     clients
-}
-
-fn disconnect_forward_port(engine: &Engine) {
-    for client in forward_port_clients(engine) {
-        client.kill();
-    }
 }
 
 fn log_refusal(reason: NoAnswer) {
@@ -209,8 +205,16 @@ impl Discovery for Sentinel {
     }
 
     fn note_running(&self, engine: &Engine) {
-        let hang_min = hang_min(engine.cluster.view().is_primary, engine.settings.cluster_node_timeout());
-        self.hangs.beat(engine.cluster.now(), hang_min, || disconnect_forward_port(engine));
+        let is_primary = engine.cluster.view().is_primary;
+        let disconnect = || {
+            for client in forward_port_clients(engine) {
+                // The primary may have answered a blocked pop meanwhile, and that reply has the only copy of its element.
+                if is_primary || !client.is_blocked() {
+                    client.kill();
+                }
+            }
+        };
+        self.hangs.beat(engine.cluster.now(), hang_min(is_primary, engine.settings.cluster_node_timeout()), disconnect);
     }
 
     fn holds_requests(&self, engine: &Engine, client: &Client) -> bool {

@@ -1,8 +1,8 @@
 //! Notices that the process has hung, as when it is paused or its machine is.
 //!
 //! Its clients give up meanwhile, and write through another node. Their old requests are still in this node's sockets, and
-//! would be forwarded over the newer writes. So no request runs while the heartbeat is overdue, and the next one closes the
-//! connections.
+//! would be forwarded over the newer writes. So no request runs while the heartbeat is overdue, and the connections are closed
+//! before they run again.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
@@ -14,8 +14,9 @@ const HANG_MIN: Duration = Duration::from_secs(1);
 /// A primary's last report to the leader may be this much older than its hang.
 const REPORT_AGE_MAX: Duration = Duration::from_millis(500);
 
-/// How long connections are closed after a hang. Those that were opened during it are accepted within this time.
-const CLOSING_TIME: Duration = Duration::from_millis(200);
+/// The time between a hang and the closing. In it, the node accepts the connections that were opened during the hang, and sends
+/// the replies that it still owes.
+const SETTLE_TIME: Duration = Duration::from_millis(200);
 
 /// The shortest hang after which clients may use another node. Those of a primary wait for its replacement.
 pub fn hang_min(is_primary: bool, node_timeout: Duration) -> Duration {
@@ -47,10 +48,10 @@ impl HangDetector {
                 self.resumed_ms.store(now_ms, Relaxed);
                 tracing::warn!("this node has hung, so it drops the requests and connections on forward-port");
             }
-            disconnect();
-            if now_ms < self.resumed_ms.load(Relaxed) + CLOSING_TIME.as_millis() as u64 {
+            if now_ms < self.resumed_ms.load(Relaxed) + SETTLE_TIME.as_millis() as u64 {
                 return;
             }
+            disconnect();
             self.resumed_ms.store(0, Relaxed);
         }
         self.trusted_until_ms.store((now + hang_min).as_millis() as u64, Release);
@@ -71,11 +72,8 @@ mod tests {
             assert_eq!(detector.holds_requests(now), is_held_before, "at {now_ms}");
             let mut has_disconnected = false;
             detector.beat(now, HANG_MIN, || has_disconnected = true);
-            assert_eq!(
-                (has_disconnected, detector.holds_requests(now)),
-                (is_held_before, is_held_after),
-                "at {now_ms}"
-            );
+            assert_eq!(detector.holds_requests(now), is_held_after, "at {now_ms}");
+            assert_eq!(has_disconnected, is_held_before && !is_held_after, "at {now_ms}");
         }
     }
 }

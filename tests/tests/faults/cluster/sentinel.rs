@@ -360,6 +360,21 @@ fn a_node_that_has_hung_forwards_no_request_from_that_time() {
 }
 
 #[test]
+fn a_replica_that_has_hung_delivers_what_was_popped_for_its_client() {
+    let _permit = side_by_side();
+    let mut group = Group::start(QUICK_FAILOVER);
+    let [primary, replica, _] = group.roles();
+    let mut worker = group.plain(replica);
+    worker.send("BRPOP jobs 0");
+    wait_until("it waits", || group.plain(primary).text("INFO clients").contains("blocked_clients:1"));
+    group.cluster.pause(replica);
+    group.plain(primary).check("LPUSH jobs first", "1");
+    group.wait_for(primary, "SENTINEL SENTINELS mymaster", "s_down");
+    group.cluster.resume(replica);
+    worker.expect(r#"["jobs", "first"]"#);
+}
+
+#[test]
 fn a_wait_follows_the_hand_over_of_its_primary() {
     let _permit = side_by_side();
     let group = Group::start(ONE_SHARD);

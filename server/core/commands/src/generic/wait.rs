@@ -59,6 +59,10 @@ fn refuse_replica(cx: &Ctx<'_>) -> Result<(), ErrorReply> {
     if !cx.engine.store.is_replica() {
         return Ok(());
     }
+    if cx.session.is_forwarder() {
+        // One of the two nodes has not seen a change of the primary yet. The other one retries after this error.
+        return Err(ErrorReply::ClusterDown);
+    }
     let name = &cx.command.name;
     let history = match *name {
         "WAIT" => "since Redis 4.0 if a replica is configured to be writable (which is not the default) ",

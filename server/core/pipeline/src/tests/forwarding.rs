@@ -780,3 +780,10 @@ fn keys_that_have_not_routed_a_transaction_do_not_hold_it_at_the_barrier() {
     client.call_all(&["WATCH b", "SET b 1", "MULTI", "SET foo 1", "WAIT 0 0"]);
     client.check("EXEC", "*-1");
 }
+
+#[test]
+fn a_replica_lets_a_forwarded_wait_be_retried() {
+    let mut node = TestClient::replica();
+    node.session.log_in_node(SessionKind::Forwarder(Default::default()));
+    assert!(node.run("WAIT 1 10").starts_with("-CLUSTERDOWN "));
+}
