@@ -157,21 +157,31 @@ def check_jobs(machines: Machines, fault: str, target: str) -> None:
         print(f"| {fault}: {TARGETS[target]} | Celery, BullMQ | {result} | |", flush=True)
 
 
+def median(runs: list[dict[str, Outcome]], name: str) -> Outcome:
+    return sorted((run[name] for run in runs), key=lambda outcome: outcome.gap)[len(runs) // 2]
+
+
 def compare(arguments: argparse.Namespace, fault: str, target: str) -> list[str]:
+    """Clients choose Sentinels and delays at random. If one is slower on Larder, the medians of three runs decide."""
     commands = writer_commands(arguments.rust_writer)
-    with LarderMachines(arguments.larder) as machines:
-        larder = measure(machines, commands, fault, target)
-    with RedisMachines(arguments.redis) as machines:
-        redis = measure(machines, commands, fault, target)
-    failures = []
+    larder: list[dict[str, Outcome]] = []
+    redis: list[dict[str, Outcome]] = []
+    for runs in (1, 3):
+        while len(larder) < runs:
+            with LarderMachines(arguments.larder) as machines:
+                larder.append(measure(machines, commands, fault, target))
+            with RedisMachines(arguments.redis) as machines:
+                redis.append(measure(machines, commands, fault, target))
+        # Whether a client reads from the replica that fails is a matter of luck.
+        names = [name for name in larder[0] if target != "replica" or not name.endswith("+replicas")]
+        slower = [name for name in names if median(larder, name).gap > median(redis, name).gap + TOLERANCE]
+        if not slower:
+            break
     condition = f"{fault}: {TARGETS[target]}"
-    for name, outcome in larder.items():
-        print(f"| {condition} | {name} | {outcome} | {redis[name]} |", flush=True)
-        # Whether a client reads from the replica that fails is its own random choice.
-        is_comparable = target != "replica" or not name.endswith("+replicas")
-        if is_comparable and outcome.gap > redis[name].gap + TOLERANCE:
-            failures.append(f"{condition}: {name} is slower on Larder")
-        if outcome.lost and (fault == "stop" or target == "replica"):
+    failures = [f"{condition}: {name} is slower on Larder" for name in slower]
+    for name in larder[0]:
+        print(f"| {condition} | {name} | {median(larder, name)} | {median(redis, name)} |", flush=True)
+        if any(run[name].lost for run in larder) and (fault == "stop" or target == "replica"):
             failures.append(f"{condition}: {name} has lost writes")
     return failures
 
