@@ -139,8 +139,11 @@ fn run(examples: &[Example], root: &Path, folder: &Path) -> String {
     fs::read_to_string(folder.join("session.out")).expect("the output is text")
 }
 
-/// If the command starts a node, a line that waits until it listens. A reader does not type as fast as a script runs.
+/// If the command starts or stops a node, a line that waits for that. A reader does not type as fast as a script runs.
 fn wait_for_node(command: &str) -> Option<String> {
+    if command.contains("redis-cli shutdown") {
+        return Some("while (: <>/dev/tcp/127.0.0.1/6379) 2>/dev/null; do sleep 0.05; done\n".to_owned());
+    }
     let flags = command.strip_prefix("larder ")?.strip_suffix('&')?;
     let port = flags.split(' ').skip_while(|word| *word != "--port").nth(1).unwrap_or("6379");
     Some(format!("until (: <>/dev/tcp/127.0.0.1/{port}) 2>/dev/null; do sleep 0.05; done\n"))
