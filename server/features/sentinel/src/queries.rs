@@ -60,7 +60,7 @@ fn named_answer(cx: &Ctx<'_>, args: &mut Args<'_>) -> Result<Arc<Answer>, ErrorR
     answer(cx.engine)
 }
 
-/// The replicas that a client is told about.
+/// The replicas to list for a client, which depends on its library.
 pub fn replicas<'a>(answer: &'a Answer, client: &Client) -> &'a [Instance] {
     if ReplicaNeed::of(client) == ReplicaNeed::None { &[] } else { &answer.replicas }
 }
