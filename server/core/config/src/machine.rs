@@ -1,12 +1,13 @@
 //! The memory and cores that the machine or container offers to the node.
 //!
-//! Sources: `proc(5)` for `meminfo` and `mountinfo`, `cgroups(7)`, and the kernel's `cgroup-v1/memory.rst` and
+//! Sources: `proc(5)` for `mountinfo`, `cgroups(7)`, and the kernel's `cgroup-v1/memory.rst` and
 //! `cgroup-v2.rst` for the limit files.
 
+use larder_base::machine_memory;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The assumed memory if the system does not report any, such as without `/proc`.
+/// The assumed memory if the system does not report any. All Unix systems do.
 const MEMORY_FALLBACK: u64 = 1 << 30;
 
 /// The memory and cores that a node may use.
@@ -28,19 +29,11 @@ impl HostResources {
 
 /// The memory that a process may use, according to `proc` and `sys` below `root`.
 fn memory_under(root: &Path) -> u64 {
-    let machine = fs::read_to_string(root.join("proc/meminfo")).ok().and_then(|text| mem_total(&text));
-    match (machine, group_limit(root)) {
+    match (machine_memory::total_bytes(root), group_limit(root)) {
         (Some(machine), Some(limit)) => machine.min(limit),
         (Some(bytes), None) | (None, Some(bytes)) => bytes,
         (None, None) => MEMORY_FALLBACK,
     }
-}
-
-/// `MemTotal` of `/proc/meminfo`, which is in KiB.
-fn mem_total(meminfo: &str) -> Option<u64> {
-    let line = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
-    let kib: u64 = line.split_ascii_whitespace().next()?.parse().ok()?;
-    kib.checked_mul(1024)
 }
 
 /// The lowest memory limit of the process's control groups and their ancestors, in cgroup v1 and v2.
@@ -219,9 +212,10 @@ mod tests {
         assert_eq!(memory_under(&tree.0), 256 << 20);
     }
 
+    #[cfg(unix)]
     #[test]
-    fn unknown_memory_falls_back() {
+    fn without_proc_the_machine_counts() {
         let tree = Tree::new("nothing", &[("proc/empty", "")]);
-        assert_eq!(memory_under(&tree.0), MEMORY_FALLBACK);
+        assert_eq!(Some(memory_under(&tree.0)), machine_memory::total_bytes(&tree.0));
     }
 }

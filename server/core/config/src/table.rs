@@ -300,7 +300,7 @@ settings! {
     maxmemory_clients: ClientMemoryLimit = clients("maxmemory-clients", SettingKind::MemoryOrPercent),
 
     // Memory and eviction.
-    /// The memory limit of the node. The machine's memory is the total in /proc/meminfo, or the lowest limit of the
+    /// The memory limit of the node. The machine's memory is what the system reports, or the lowest limit of the
     /// process's control groups (v1 or v2). By default, a quarter of it remains for buffers and the system.
     maxmemory: Bytes = memory("maxmemory", SettingKind::MemoryOfMachine { default_percent: 75 }),
     /// Which keys to evict when maxmemory is reached. allkeys-larder keeps the keys with the most hits per byte. The

@@ -1,8 +1,10 @@
 //! Facts about this process and the machine from the operating system.
 //!
-//! Memory and names come from `/proc` on Linux. On other systems they are zero, or what the standard library knows.
+//! Resident memory and names come from `/proc` on Linux. On other systems they are zero, or what the standard library knows.
 
+use larder_base::machine_memory;
 use std::fs::File;
+use std::path::Path;
 use std::sync::LazyLock;
 use std::time::Duration;
 
@@ -55,15 +57,8 @@ fn read_statm(_: &mut [u8]) -> Option<usize> {
 
 /// The memory of the machine in bytes, or 0 if unknown. As in Redis, it is measured once.
 pub fn total_memory_bytes() -> u64 {
-    static TOTAL: LazyLock<u64> =
-        LazyLock::new(|| total_of(&std::fs::read_to_string("/proc/meminfo").unwrap_or_default()));
+    static TOTAL: LazyLock<u64> = LazyLock::new(|| machine_memory::total_bytes(Path::new("/")).unwrap_or(0));
     *TOTAL
-}
-
-fn total_of(meminfo: &str) -> u64 {
-    let line = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"));
-    let kib = line.and_then(|rest| rest.split_whitespace().next()).and_then(|word| word.parse::<u64>().ok());
-    kib.unwrap_or(0) * 1024
 }
 
 /// Lowers the priority of the calling thread, so that other threads run first when cores are scarce. Has no effect on
@@ -195,12 +190,6 @@ pub fn cpu(_: CpuScope) -> CpuTime {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_total_is_parsed() {
-        assert_eq!(total_of("MemFree: 3 kB\nMemTotal:       16384 kB\n"), 16384 * 1024);
-        assert_eq!(total_of("nothing of the kind"), 0);
-    }
 
     #[cfg(target_os = "linux")]
     #[test]

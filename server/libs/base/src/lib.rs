@@ -24,6 +24,7 @@ pub mod key_shape;
 pub mod lcs;
 pub mod long_double;
 pub mod lzf;
+pub mod machine_memory;
 pub mod memory;
 pub mod murmur;
 pub mod number;
