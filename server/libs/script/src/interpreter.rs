@@ -165,7 +165,7 @@ impl Interpreter {
     #[cold]
     fn compile(&mut self, script: &Script) -> Result<c_int, Vec<u8>> {
         if self.functions.len() >= SCRIPTS_MAX {
-            self.clear_compiled();
+            self.retain_compiled(|_| false);
         }
         // The text starts at the line break after the header, so line numbers stay correct.
         let text = &script.text[script.header.len..];
@@ -277,10 +277,11 @@ impl Interpreter {
         debug_assert!(freed.is_ok());
     }
 
-    /// Clears the cache of compiled scripts.
-    pub fn clear_compiled(&mut self) {
-        let functions: Vec<c_int> = self.functions.drain().map(|(_, function)| function).collect();
-        self.release(&functions);
+    /// Drops all compiled scripts except those with the given digests.
+    pub fn retain_compiled(&mut self, is_kept: impl Fn(&ScriptDigest) -> bool) {
+        let dropped = self.functions.extract_if(|digest, _| !is_kept(digest));
+        let dropped: Vec<c_int> = dropped.map(|(_, function)| function).collect();
+        self.release(&dropped);
     }
 
     /// Runs a script and writes its return value to `sink`.

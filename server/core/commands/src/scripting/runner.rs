@@ -32,6 +32,8 @@ pub struct ScriptRunner {
     pub interpreter: Option<Interpreter>,
     /// The scripts that this thread has run. They are dropped when the registry's generation changes.
     pub scripts: HashMap<ScriptDigest, Rc<Script>, ProcessHasher>,
+    /// How many of them were left when the unused ones were last dropped.
+    kept_scripts: usize,
     /// The last script that was called by its text. Comparing texts takes a tenth of the time of a digest.
     pub last: Option<Rc<Script>>,
     pub generation: u64,
@@ -45,6 +47,9 @@ pub struct ScriptRunner {
 /// The maximum number of scripts that a thread remembers.
 const REMEMBERED_MAX: usize = 4096;
 
+/// After so many new scripts, a thread drops those that the registry has forgotten.
+const FORGOTTEN_MAX: usize = 64;
+
 thread_local! {
     static RUNNER: Cell<Option<Box<ScriptRunner>>> = const { Cell::new(None) };
 }
@@ -56,8 +61,11 @@ pub fn with_runner<R>(engine: &Engine, work: impl FnOnce(&mut ScriptRunner) -> R
     let generation = engine.scripts.generation();
     if runner.generation != generation {
         runner.scripts.clear();
+        runner.kept_scripts = 0;
         runner.last = None;
-        runner.interpreter.iter_mut().for_each(Interpreter::clear_compiled);
+        if let Some(interpreter) = &mut runner.interpreter {
+            interpreter.retain_compiled(|_| false);
+        }
         runner.generation = generation;
     }
     let result = work(&mut runner);
@@ -113,14 +121,25 @@ impl ScriptRunner {
             None => return Err(UNKNOWN),
         };
         engine.scripts.mark_used(&script);
-        if self.scripts.len() >= REMEMBERED_MAX {
-            self.scripts.clear();
-        }
+        self.drop_unused_scripts();
         // Each thread has its own reference count, since a shared one would move between the cores' caches with each
         // call.
         let script = Rc::new(Script::clone(&script));
         self.scripts.insert(digest, script.clone());
         Ok(script)
+    }
+
+    /// Makes room for another script. An application that puts values into the text sends a new one with each call.
+    fn drop_unused_scripts(&mut self) {
+        if self.scripts.len() < self.kept_scripts + FORGOTTEN_MAX {
+            return;
+        }
+        let is_full = self.scripts.len() >= REMEMBERED_MAX;
+        self.scripts.retain(|_, script| !is_full && !script.is_forgotten());
+        self.kept_scripts = self.scripts.len();
+        if let Some(interpreter) = &mut self.interpreter {
+            interpreter.retain_compiled(|digest| self.scripts.contains_key(digest));
+        }
     }
 
     fn find_function(&mut self, engine: &Engine, name: &[u8]) -> Result<Rc<Script>, ErrorReply> {

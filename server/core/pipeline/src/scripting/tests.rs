@@ -32,6 +32,20 @@ fn shown(reply: &[u8]) -> String {
 }
 
 #[test]
+fn a_thread_drops_the_scripts_that_the_node_has_forgotten() {
+    let mut client = TestClient::new();
+    let digest = "831718c21eb8cace8e6f31e7782a9d8e38ed5600";
+    client.check("SCRIPT LOAD \"return 'kept'\"", &format!("$40 {digest}"));
+    for number in 0..3000 {
+        client.check(&format!("EVAL \"return {number}\" 0"), &format!(":{number}"));
+    }
+    let remembered = super::with_runner(&client.node, |runner| runner.scripts.len());
+    assert!((500..600).contains(&remembered), "{remembered}");
+    client.check(&format!("EVALSHA {digest} 0"), "$4 kept");
+    client.check("EVAL \"return 2990\" 0", ":2990");
+}
+
+#[test]
 fn replies_are_those_of_redis() {
     for protocol in [2, 3] {
         let mut client = TestClient::new();
