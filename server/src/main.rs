@@ -2,8 +2,9 @@
 
 use larder_base::allocator::{self, LiveBlock};
 use libmimalloc_sys::{
-    MI_SMALL_SIZE_MAX, mi_collect, mi_free, mi_heap_contains_block, mi_heap_get_default, mi_malloc, mi_option_set,
-    mi_option_t, mi_unsafe_heap_page_is_under_utilized,
+    MI_SMALL_SIZE_MAX, mi_collect, mi_free, mi_heap_collect, mi_heap_contains_block, mi_heap_get_default,
+    mi_heap_malloc_aligned, mi_heap_new, mi_heap_realloc_aligned, mi_heap_t, mi_heap_zalloc_aligned, mi_malloc,
+    mi_option_set, mi_option_t, mi_unsafe_heap_page_is_under_utilized,
 };
 use mimalloc::MiMalloc;
 use std::alloc::{GlobalAlloc, Layout};
@@ -13,7 +14,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// mimalloc, with counters for the bytes of large blocks.
+/// mimalloc, with counters for the bytes of large blocks, and a second heap for pinned blocks.
 struct Allocator;
 
 #[global_allocator]
@@ -42,6 +43,9 @@ const HALF_SEGMENT_BYTES: usize = 16 << 20;
 thread_local! {
     /// Bytes of large blocks that this thread has allocated since it last took blocks back.
     static ALLOCATED_BYTES: Cell<usize> = const { Cell::new(0) };
+    /// This thread's heap for [pinned](allocator::pinned) blocks, or null before the first. mimalloc deletes it with the
+    /// thread, and keeps its blocks.
+    static PINNED_HEAP: Cell<*mut mi_heap_t> = const { Cell::new(std::ptr::null_mut()) };
 }
 
 fn main() -> ExitCode {
@@ -62,8 +66,24 @@ fn set_delay(delay: Duration) {
 }
 
 fn give_back() {
-    // SAFETY: this only affects free memory.
-    unsafe { mi_collect(true) };
+    // SAFETY: this only affects free memory. The heap belongs to this thread, and mimalloc ignores null.
+    unsafe {
+        mi_heap_collect(PINNED_HEAP.get(), false);
+        mi_collect(true);
+    }
+}
+
+/// The heap for this thread's next block, unless that is the default one.
+#[inline]
+fn pinned_heap() -> Option<*mut mi_heap_t> {
+    if !allocator::is_pinned() {
+        return None;
+    }
+    if PINNED_HEAP.get().is_null() {
+        // SAFETY: the call has no requirements. It returns null if there is no memory.
+        PINNED_HEAP.set(unsafe { mi_heap_new() });
+    }
+    Some(PINNED_HEAP.get()).filter(|heap| !heap.is_null())
 }
 
 fn is_in_sparse_page(block: &LiveBlock) -> bool {
@@ -122,15 +142,23 @@ unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count_allocated(layout.size());
-        // SAFETY: the caller upholds the contract.
-        unsafe { MiMalloc.alloc(layout) }
+        match pinned_heap() {
+            // SAFETY: the heap belongs to this thread, and an alignment is a power of two.
+            Some(heap) => unsafe { mi_heap_malloc_aligned(heap, layout.size(), layout.align()).cast() },
+            // SAFETY: the caller upholds the contract.
+            None => unsafe { MiMalloc.alloc(layout) },
+        }
     }
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         count_allocated(layout.size());
-        // SAFETY: the caller upholds the contract.
-        unsafe { MiMalloc.alloc_zeroed(layout) }
+        match pinned_heap() {
+            // SAFETY: as in `alloc`.
+            Some(heap) => unsafe { mi_heap_zalloc_aligned(heap, layout.size(), layout.align()).cast() },
+            // SAFETY: the caller upholds the contract.
+            None => unsafe { MiMalloc.alloc_zeroed(layout) },
+        }
     }
 
     #[inline]
@@ -144,7 +172,11 @@ unsafe impl GlobalAlloc for Allocator {
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         count_allocated(size);
         count_freed(layout.size());
-        // SAFETY: the caller upholds the contract.
-        unsafe { MiMalloc.realloc(block, layout, size) }
+        match pinned_heap() {
+            // SAFETY: as in `alloc`. The block may come from any heap.
+            Some(heap) => unsafe { mi_heap_realloc_aligned(heap, block.cast(), size, layout.align()).cast() },
+            // SAFETY: the caller upholds the contract.
+            None => unsafe { MiMalloc.realloc(block, layout, size) },
+        }
     }
 }

@@ -148,6 +148,12 @@ fn node(engine: &Engine, fields: &InfoFields, out: &mut Exposition) {
             Gauge,
             "Memory used by copies of other nodes' hot keys.",
         ),
+        (
+            "larder_memory_held_back_bytes",
+            "larder_memory_held_back_bytes",
+            Gauge,
+            "The part of maxmemory that holds no data, because the process needs it otherwise.",
+        ),
         ("larder_compressed_values", "larder_compressed_values", Gauge, "Values that are stored compressed."),
         ("larder_compressed_bytes", "larder_compressed_bytes", Gauge, "The size of the compressed values."),
         (

@@ -116,6 +116,31 @@ fn edited_strings_of_changing_sizes_stay_near_the_limit() {
     change_sizes(&["SET KEY VALUE", "SETRANGE KEY 0 VALUE", "APPEND KEY v"], "GETRANGE KEY 1 2000");
 }
 
+/// Scripts, expiry wheels and queues have long-lived blocks of the same sizes as these values, and cannot be moved.
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
+fn values_among_scripts_and_ttls_keep_most_of_the_memory() {
+    if Node::larder().is_none() {
+        return;
+    }
+    let mut node = Node::start_with(&[("--maxmemory", "64mb"), ("--workers", "1")]);
+    for len in [1_400, 900, 600, 420, 300] {
+        let value = "v".repeat(len);
+        let keys: Vec<String> = (0..LIMIT / len / 2).map(|number| format!("{len}:{number}")).collect();
+        for (number, batch) in keys.chunks(50).enumerate() {
+            run_for_keys(&mut node, "HSET KEY f VALUE", batch, &value);
+            let script = format!("return redis.call('EXPIRE', KEYS[1], {}) .. '{value}{number}'", 1000 + number);
+            node.call_words(&["EVAL", &script, "1", &batch[0]]);
+        }
+        wait_until("defragmentation ends", || !is_defragmenting(&mut node));
+    }
+    assert!(node.info_number("evicted_keys") > 0);
+    let used = node.info_number("used_memory") as usize;
+    assert!(used > LIMIT / 4 * 3, "only {} MiB are used", used >> 20);
+    let held_back = node.info_number("larder_memory_held_back_bytes") as usize;
+    assert!(held_back > 0 && used + held_back > LIMIT / 10 * 9, "{used} and {held_back}");
+}
+
 #[test]
 fn the_buffer_of_a_refused_value_evicts_nothing() {
     if Node::larder().is_none() {

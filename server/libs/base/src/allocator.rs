@@ -1,5 +1,10 @@
 //! Hooks into the global allocator. The binary installs them; a program that embeds a node may leave them out.
+//!
+//! The allocator can only release a page when all of its blocks are free. Defragmentation empties pages by moving the
+//! blocks of values. Other long-lived blocks are *pinned*: they cannot move, and one of them would keep a whole page
+//! resident. So code that allocates many of them does so within [`pinned`], which gives them pages of their own.
 
+use std::cell::Cell;
 use std::ptr::NonNull;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
@@ -60,6 +65,41 @@ const LIMIT_MIN: u64 = 64 << 20;
 /// A purge takes about 0.07 ms per megabyte, so little memory may pile up between two of them.
 const PURGE_INTERVAL_MIN: Duration = Duration::from_millis(250);
 const PURGE_TIME_PART: u32 = 20;
+
+thread_local! {
+    static IS_PINNED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Chooses the pages for the new blocks of this thread until it is dropped.
+#[must_use]
+pub struct BlockPlacement {
+    was_pinned: bool,
+}
+
+impl Drop for BlockPlacement {
+    #[inline]
+    fn drop(&mut self) {
+        IS_PINNED.set(self.was_pinned);
+    }
+}
+
+/// Keeps new blocks away from the pages of values.
+#[inline]
+pub fn pinned() -> BlockPlacement {
+    BlockPlacement { was_pinned: IS_PINNED.replace(true) }
+}
+
+/// Suspends [`pinned`], for code that may store values.
+#[inline]
+pub fn movable() -> BlockPlacement {
+    BlockPlacement { was_pinned: IS_PINNED.replace(false) }
+}
+
+/// Whether this thread's next block is pinned.
+#[inline]
+pub fn is_pinned() -> bool {
+    IS_PINNED.get()
+}
 
 /// Installs the hooks. Only the first call has an effect.
 pub fn set(allocator: Allocator) {

@@ -8,6 +8,7 @@ use super::random::Rand48;
 use super::reply::string_on_top;
 use super::values::{push_bytes, push_field, push_reply};
 use super::{CallPermission, ScriptHost};
+use larder_base::allocator;
 use larder_base::number::{Digits, push_f64_17};
 use mlua::ffi::{
     LUA_GCCOLLECT, LUA_GCCOUNT, LUA_MASKCOUNT, LUA_MULTRET, LUA_TFUNCTION, LUA_TNUMBER, LUA_TSTRING, LUA_TTABLE,
@@ -214,6 +215,7 @@ unsafe fn has_room_for_args(state: *mut lua_State, words: c_int) -> bool {
 fn call_host(host: &mut dyn ScriptHost, protocol: u8) -> Result<&[u8], Cow<'static, str>> {
     let call = || {
         let host = host;
+        let _pages = allocator::movable();
         host.call(protocol)
     };
     catch_unwind(AssertUnwindSafe(call)).unwrap_or(Err("ERR internal error".into()))

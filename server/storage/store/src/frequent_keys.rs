@@ -1,5 +1,6 @@
 //! Amounts by key for the keys with the largest ones, in bounded memory.
 
+use larder_base::allocator;
 use larder_base::hash::ProcessHasher;
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -25,6 +26,7 @@ impl FrequentKeys {
         if key.len() > KEY_LEN_MAX {
             return;
         }
+        let _pages = allocator::pinned();
         self.amounts.insert(key.into(), amount);
         if self.amounts.len() >= KEYS_MAX {
             let mut amounts: Vec<u64> = self.amounts.values().copied().collect();

@@ -8,6 +8,7 @@
 //!
 //! This module does not depend on records.
 
+use larder_base::allocator;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::hash::{BuildHasher, BuildHasherDefault, Hash, Hasher, RandomState};
 use std::sync::LazyLock;
@@ -193,6 +194,7 @@ impl KeyTags {
 
     /// Adds a tag to a key. Returns whether it is new.
     pub fn add(&mut self, key: KeyId, tag: &[u8]) -> bool {
+        let _pages = allocator::pinned();
         let group = self.group(key.db, tag);
         let first = self.keys.get(&key).copied().unwrap_or(END);
         if self.each(first).any(|member| member.group == group) {

@@ -22,6 +22,7 @@ mod tests;
 use crate::hash::KeyPlace;
 use first_misses::FirstMisses;
 pub(crate) use first_misses::fingerprint;
+use larder_base::allocator;
 use larder_base::hash::ProcessHasher;
 pub(crate) use open_miss::MissRound;
 pub use open_miss::{Answer, CollectionFill, MissReader, MissRule, NilKind, NilSource, OpenLoad, OpenMiss, OpenNils};
@@ -44,7 +45,8 @@ pub(crate) struct OpenMisses {
     /// The [`filter_bit`] of each of `keys`, so that other writes pass quickly.
     filter: u64,
     first: FirstMisses,
-    keys: HashMap<u64, OpenMiss, ProcessHasher>,
+    /// Boxed, since most places of the table are empty, in each of the stripes.
+    keys: HashMap<u64, Box<OpenMiss>, ProcessHasher>,
     /// The number of `keys` after the last pruning, and its time.
     kept: usize,
     pruned_ms: u64,
@@ -74,10 +76,11 @@ impl OpenMisses {
 
     #[inline]
     pub fn get(&mut self, db: usize, place: KeyPlace) -> Option<&mut OpenMiss> {
-        if self.may_have(db, place) { self.keys.get_mut(&key_id(db, place)) } else { None }
+        if self.may_have(db, place) { self.keys.get_mut(&key_id(db, place)).map(Box::as_mut) } else { None }
     }
 
     pub fn get_or_new(&mut self, db: usize, place: KeyPlace, now_ms: u64) -> &mut OpenMiss {
+        let _pages = allocator::pinned();
         if self.keys.len() >= self.kept + UNRULED_KEYS_KEPT.max(self.kept / 3) {
             self.prune(now_ms);
         }
@@ -167,6 +170,7 @@ impl OpenMisses {
         for (_, id) in ruled.iter().skip(RULED_KEYS_KEPT) {
             self.keys.remove(id);
         }
+        let _pages = allocator::pinned();
         self.keys.shrink_to(2 * self.keys.len() + UNRULED_KEYS_KEPT);
         self.filter = self.keys.keys().fold(0, |filter, id| filter | filter_bit(*id));
         self.kept = self.keys.len();

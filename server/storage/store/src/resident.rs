@@ -8,7 +8,7 @@
 //!    stores nothing evicts nothing.
 //! 2. Eviction does not free a page that has survivors. So when the overhead has risen, a **round** of
 //!    [defragmentation](super::defragmenter) begins. The overhead that remains after it is *settled*, and starts no
-//!    further round.
+//!    further round. While it needs a reserve, another round follows once the store has been rewritten.
 //! 3. If writes outrun the round, they are **delayed** until it ends, for [`DELAY_MAX`] at most.
 
 use parking_lot::Mutex;
@@ -31,6 +31,9 @@ const UNRESERVED_BYTES_MIN: u64 = 16 << 20;
 /// The reserve and the settled overhead fall by this part of the limit in a tick, as 1/n. So buffers that come and go
 /// do not start a round each time.
 const DECAY_PART: u64 = 512;
+
+/// The measurements while the store grows by its limit.
+const MEASUREMENTS_IN_LIMIT: u64 = 128;
 
 /// The longest delay of writes in one round.
 const DELAY_MAX: Duration = Duration::from_secs(1);
@@ -69,7 +72,7 @@ impl MemorySample {
 
 /// The growth of the store in bytes after which the resident memory is measured again.
 pub(super) fn measurement_step(limit: u64) -> u64 {
-    (limit / 128).max(64 << 10)
+    (limit / MEASUREMENTS_IN_LIMIT).max(64 << 10)
 }
 
 /// Why a sample was taken.
@@ -154,7 +157,12 @@ impl ResidentWatch {
         let needed = sample.reserve_for(overhead);
         let old = self.reserve().min(sample.reserve_max());
         let next = match cause {
-            SampleCause::Growth => needed.clamp(old, old + measurement_step(sample.limit)),
+            SampleCause::Growth => {
+                if needed > 0 {
+                    state.settled = state.settled.saturating_sub(sample.margin() / MEASUREMENTS_IN_LIMIT);
+                }
+                needed.clamp(old, old + measurement_step(sample.limit))
+            }
             SampleCause::Tick => {
                 let decayed =
                     |bytes: u64, goal: u64| goal.clamp(bytes.saturating_sub(sample.limit / DECAY_PART), bytes);
@@ -248,6 +256,21 @@ mod tests {
         watch.finish_round(2, full(7));
         watch.update_round(full(8), now);
         assert_eq!((watch.round(), watch.delays_writes(now)), (1, false), "the overhead is settled");
+    }
+
+    #[test]
+    fn a_settled_overhead_that_needs_a_reserve_gets_another_round() {
+        for (overhead_mib, rounds) in [(3, 1), (6, 2)] {
+            let watch = started();
+            watch.update_round(full(overhead_mib), Instant::now());
+            watch.finish_round(1, full(overhead_mib));
+            for _ in 0..=MEASUREMENTS_IN_LIMIT {
+                assert_eq!(watch.round(), 1);
+                watch.update_reserve(full(overhead_mib), SampleCause::Growth);
+                watch.update_round(full(overhead_mib), Instant::now());
+            }
+            assert_eq!(watch.round(), rounds);
+        }
     }
 
     #[test]

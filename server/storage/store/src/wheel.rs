@@ -11,6 +11,7 @@ mod blocks;
 
 use super::prefetch_hints::address_of;
 use blocks::Blocks;
+use larder_base::allocator;
 use std::collections::VecDeque;
 
 /// The length of the shortest bucket. Keys are deleted at most about this long after their expiry.
@@ -129,12 +130,14 @@ impl Wheel {
     pub fn add(&mut self, slot: u8, short_hash: u32, wide: bool, expiry_ms: u64) {
         let (level, index) = self.place(expiry_ms / TICK_MS);
         let buckets = self.levels[level].get_or_insert_with(|| {
+            let _pages = allocator::pinned();
             self.bytes += size_of::<[Bucket; BUCKETS as usize]>();
             Box::new(std::array::from_fn(|_| Bucket::default()))
         });
         let bucket = &mut buckets[index];
         self.filled += usize::from(bucket.0.is_none());
         let entries = bucket.0.get_or_insert_with(|| {
+            let _pages = allocator::pinned();
             self.bytes += size_of::<BucketEntries>();
             Box::new(BucketEntries::List(EntryList::default()))
         });
@@ -338,6 +341,7 @@ impl BucketEntries {
 
     /// Splits sorted entries into two lists.
     fn split(entries: &[u32]) -> BucketEntries {
+        let _pages = allocator::pinned();
         let (below, above) = entries.split_at(entries.len() / 2);
         let list = |entries: &[u32]| {
             let mut list = EntryList::default();
@@ -389,6 +393,7 @@ impl EntryList {
 
     fn push_code(&mut self, code: u16) {
         if self.head.as_ref().is_none_or(|chunk| chunk.len as usize == CODES) {
+            let _pages = allocator::pinned();
             self.head = Some(Box::new(Chunk { next: self.head.take(), len: 0, codes: [0; CODES] }));
         }
         let chunk = self.head.as_mut().expect("there is a chunk with room");

@@ -1,6 +1,7 @@
 //! Each thread's Lua interpreter and its compiled scripts.
 
 use super::access;
+use larder_base::allocator;
 use larder_base::hash::ProcessHasher;
 use larder_engine::Engine;
 use larder_engine::command_info::CommandInfo;
@@ -57,6 +58,7 @@ thread_local! {
 /// Calls a closure with the thread's script runner. The runner is taken out meanwhile, so after a panic the next call
 /// creates a new one.
 pub fn with_runner<R>(engine: &Engine, work: impl FnOnce(&mut ScriptRunner) -> R) -> R {
+    let _pages = allocator::pinned();
     let mut runner = RUNNER.take().unwrap_or_default();
     let generation = engine.scripts.generation();
     if runner.generation != generation {

@@ -292,6 +292,7 @@ fn memory(source: &InfoSource<'_>, fields: &mut InfoText) {
     fields.put("larder_arena_live_bytes", usage.live);
     fields.put("larder_arena_hole_bytes", usage.holes);
     fields.put("larder_index_bytes", usage.index);
+    fields.put("larder_memory_held_back_bytes", source.engine.store.overhead_reserve_bytes());
     fields.put("larder_hot_copies", source.engine.hot_reads.copy_usage().0);
     fields.put("larder_hot_copies_bytes", usage.hot_copies);
     let compression = &source.engine.compression;

@@ -14,6 +14,7 @@
 
 use super::QueueEntry;
 use crate::prefetch_hints::address_of;
+use larder_base::allocator;
 
 /// Words before the first code.
 pub const HEAD: usize = 6;
@@ -91,6 +92,7 @@ impl QueueChunk {
     /// Resizes the chunk to `words` words. Its contents must fit.
     pub fn resize(&mut self, words: usize) {
         debug_assert!(words >= self.len());
+        let _pages = allocator::pinned();
         let mut grown = std::mem::take(&mut self.words).into_vec();
         grown.reserve_exact(words.saturating_sub(grown.len()));
         grown.resize(words, 0);

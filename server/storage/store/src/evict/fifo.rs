@@ -6,6 +6,7 @@
 use super::chunk::{Code, HEAD, QueueChunk, SIZES, words_of};
 use super::{QueueEntry, QueuePosition};
 use crate::prefetch_hints::address_of;
+use larder_base::allocator;
 use std::collections::VecDeque;
 
 /// If an age exceeds that of its chunk by more than this many slacks, it cannot be stored precisely enough. Then a new
@@ -216,6 +217,7 @@ impl AgedFifo {
     }
 
     fn begin_chunk(&mut self, number: u8, age: f64) {
+        let _pages = allocator::pinned();
         self.back_age = age;
         if self.first.size() == 0 {
             self.first = QueueChunk::new(number, age, SIZES[0]);

@@ -11,6 +11,7 @@
 //! `ROUND` ticks.
 
 use crate::prefetch_hints::{address_of, prefetch_bytes};
+use larder_base::allocator;
 
 /// Entries in a set.
 const WAYS: usize = 16;
@@ -92,7 +93,10 @@ impl Ghost {
         if self.capacity == 0 {
             return;
         }
-        let table = self.table.get_or_insert_with(|| Box::new(GhostTable::new(self.capacity, self.expected)));
+        let table = self.table.get_or_insert_with(|| {
+            let _pages = allocator::pinned();
+            Box::new(GhostTable::new(self.capacity, self.expected))
+        });
         table.remember(place(hash), f, bytes, self.capacity);
         if let Some(older) = &mut self.older {
             older.advance(u64::from(bytes), self.capacity);

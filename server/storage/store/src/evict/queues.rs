@@ -19,6 +19,7 @@
 use super::fifo::{AgedFifo, OldestEntry};
 use super::{QueueEntry, QueuePosition, QueuedRecord, RecordHash, queue_of, weight};
 use crate::prefetch_hints::address_of;
+use larder_base::allocator;
 
 /// An upper bound for queue numbers, which fit 7 bits.
 pub const QUEUES_MAX: usize = 128;
@@ -291,6 +292,7 @@ impl Queues {
     fn row_or_new(&mut self, queue: u8) -> usize {
         self.row(queue).unwrap_or_else(|| {
             if self.ids.len() == self.ids.capacity() {
+                let _pages = allocator::pinned();
                 // Grow slowly: most stripes have about a dozen queues, and there are many stripes.
                 let more = 1 + self.ids.len() / 4;
                 self.ids.reserve_exact(more);

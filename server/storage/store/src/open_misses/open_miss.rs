@@ -23,6 +23,7 @@
 //! each caller has its own connection, one that has read before a purge, and not since, loses its value in any case.
 
 use super::LOAD_MS_MAX;
+use larder_base::allocator;
 
 /// The most loads that are listed for a key without a rule, and for one with a rule. Older ones are only counted.
 const UNRULED_LOADS_MAX: usize = 8;
@@ -284,6 +285,11 @@ impl OpenMiss {
             }
             next.kind = NilKind::Load;
             next.token = if oldest.is_trusted() { oldest.token } else { next.token };
+        }
+        let _pages = allocator::pinned();
+        if !self.has_rule() {
+            // Each stripe keeps some of these lists, and most stay short.
+            self.loads.reserve_exact(1);
         }
         self.loads.push(load);
     }

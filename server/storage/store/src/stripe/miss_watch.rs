@@ -15,6 +15,7 @@ use crate::hash::KeyPlace;
 use crate::load_stats::{EXAMPLE_BYTES, GroupLoads, Groups, key_group};
 use crate::open_misses::{LOAD_MS_MAX, MissReader, MissRound, OpenLoad, fingerprint};
 use crate::policy::lfu::random;
+use larder_base::allocator;
 
 const SAMPLES_MAX: usize = 16;
 
@@ -145,7 +146,10 @@ impl Stripe {
         let shift = usize::BITS - (self.all_keys() / (2 * BUCKETS)).leading_zeros();
         let watch = &mut self.miss_watch;
         watch.removal_shift = watch.removal_shift.max(shift);
-        watch.removals.resize(BUCKETS, 0);
+        if watch.removals.is_empty() {
+            let _pages = allocator::pinned();
+            watch.removals = vec![0; BUCKETS];
+        }
         watch.removals[bucket] = watch.removals[bucket] << 16 | print << 2 | cause as u64;
     }
 
@@ -182,6 +186,7 @@ impl Stripe {
             if watch.samples.len() == SAMPLES_MAX {
                 watch.merge_samples();
             }
+            let _pages = allocator::pinned();
             let name = key.bytes[..key.bytes.len().min(EXAMPLE_BYTES)].into();
             watch.samples.push(MissSample { key: print, db, name, span_ms: (now_ms, now_ms), weights: [0; 2] });
             watch.samples.len() - 1

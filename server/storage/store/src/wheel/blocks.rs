@@ -4,6 +4,8 @@
 //! length each time, and the allocator keeps memory for each size class, which cost a byte for each key. Blocks have
 //! one size, which is also that of the chunks for new entries.
 
+use larder_base::allocator;
+
 /// Payload of a block, which takes 128 bytes.
 const BLOCK_LEN: usize = 120;
 
@@ -24,6 +26,7 @@ const _: () = assert!(size_of::<Block>() == 128);
 impl Blocks {
     /// Copies bytes into blocks.
     pub fn of(bytes: &[u8]) -> Blocks {
+        let _pages = allocator::pinned();
         let mut first = None;
         for part in bytes.chunks(BLOCK_LEN).rev() {
             let mut block = Box::new(Block { next: first, bytes: [0; BLOCK_LEN] });
