@@ -4,8 +4,7 @@ use super::compressed_value::DetachedFrame;
 use super::header::BlockKind;
 use super::key_labels::KeyLabels;
 use super::long_string::LongString;
-use super::pieces::PIECES_MAX;
-use super::record::{NewValue, ValueRef, WriteTime};
+use super::record::{INLINE_MAX, NewValue, ValueRef, WriteTime};
 use super::stripe::CacheEntry;
 use larder_types::object::Object;
 
@@ -32,11 +31,13 @@ enum OwnedValue {
 }
 
 impl DetachedValue {
-    /// Copies the value and the expiry of an entry.
+    /// Copies the value and the expiry of an entry. A long buffer is shared until either key edits it.
     pub fn copy_of(entry: CacheEntry<'_>) -> DetachedValue {
         let value = match (entry.value(), entry.plain_kind()) {
             (ValueRef::Int(n), _) => OwnedValue::Int(n),
-            (ValueRef::Bytes(bytes), BlockKind::Heap) => OwnedValue::Heap(bytes.to_vec().into()),
+            (ValueRef::Bytes(bytes), BlockKind::Heap) => {
+                OwnedValue::Heap(entry.long().unwrap_or_else(|| bytes.to_vec().into()))
+            }
             (ValueRef::Bytes(bytes), BlockKind::Raw) => OwnedValue::Edited(bytes.to_vec()),
             (ValueRef::Bytes(bytes), _) => OwnedValue::Bytes(bytes.to_vec()),
             (ValueRef::Pieces(pieces), _) => OwnedValue::Bytes(pieces.to_vec()),
@@ -85,7 +86,7 @@ impl DetachedValue {
         DetachedValue::of(OwnedValue::Object(object), expiry)
     }
 
-    /// The value to write into the new record. Collections, and buffers that are too long for pieces, are moved out of
+    /// The value to write into the new record. Collections, and buffers that are too long for a record, are moved out of
     /// `self`.
     pub(super) fn value(&mut self) -> NewValue<'_> {
         if let OwnedValue::Object(_) = self.value {
@@ -100,7 +101,7 @@ impl DetachedValue {
             OwnedValue::Bytes(bytes) => NewValue::Verbatim(bytes),
             OwnedValue::Edited(bytes) => NewValue::Raw(bytes),
             OwnedValue::Heap(buffer) => {
-                if buffer.len() > PIECES_MAX {
+                if buffer.len() > INLINE_MAX {
                     return NewValue::Heap(std::mem::take(buffer));
                 }
                 NewValue::Raw(buffer)

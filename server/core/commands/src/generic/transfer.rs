@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn renaming_does_not_copy_a_large_value() {
+    fn a_long_buffer_is_moved_or_shared() {
         let mut client = TestClient::new();
         let value = vec![b'x'; 1 << 20];
         client.call(&[b"SET", b"a", &value]);
@@ -271,7 +271,7 @@ mod tests {
             let mut keys = client.node.store.lock_one(key.place.stripe(), 0, client.node.store.context(0));
             match keys.peek(key).unwrap().value() {
                 larder_store::ValueRef::Bytes(bytes) => bytes.as_ptr() as usize,
-                _ => unreachable!("a megabyte has its own buffer"),
+                _ => unreachable!("the value has its own buffer"),
             }
         };
         let used = client.node.store.used_bytes();
@@ -279,7 +279,16 @@ mod tests {
         client.check("RENAME a b", "+OK");
         assert_eq!(address(&client, b"b"), before);
         assert!(client.node.store.used_bytes().abs_diff(used) < 300_000, "the buffer is counted once");
+        client.check("COPY b c", ":1");
+        assert_eq!(address(&client, b"c"), before);
+        client.check("SETRANGE b 0 y", ":1048576");
+        client.check("GETRANGE b 0 1", "$2 yx");
         client.check("DEL b", ":1");
+        client.check("GETRANGE c 0 1", "$2 xx");
+        client.check("SETBIT bitmap 959999 1", ":0");
+        let before = address(&client, b"bitmap");
+        client.check("RENAME bitmap renamed", "+OK");
+        assert_eq!(address(&client, b"renamed"), before);
     }
 
     #[test]
