@@ -1,6 +1,10 @@
 //! Encodes commands for the replication stream, as clients send them: RESP arrays of bulk strings.
 
 use larder_base::number::{Digits, push_integer};
+use std::cell::Cell;
+
+/// A thread reuses its buffers up to this size, so that encoding a command allocates nothing.
+const KEPT_BYTES_MAX: usize = 32 * 1024;
 
 /// After a word of this length, the buffer gets room for the options that may follow. Otherwise they would double it.
 const LONG_WORD_BYTES: usize = 4096;
@@ -42,6 +46,29 @@ fn push_header(out: &mut Vec<u8>, kind: u8, len: usize) {
 /// Appends a `SELECT` command.
 pub fn push_select(out: &mut Vec<u8>, db: usize) {
     push_command(out, [&b"SELECT"[..], Digits::new().format(db).as_bytes()].into_iter());
+}
+
+thread_local! {
+    static SCRATCH: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
+
+/// Empties a buffer for its next use.
+#[inline]
+pub fn reset(buffer: &mut Vec<u8>) {
+    buffer.clear();
+    if buffer.capacity() > KEPT_BYTES_MAX {
+        *buffer = Vec::new();
+    }
+}
+
+/// Lends an empty buffer to a function.
+#[inline]
+pub fn with_scratch<R>(run: impl FnOnce(&mut Vec<u8>) -> R) -> R {
+    let mut bytes = SCRATCH.take();
+    let result = run(&mut bytes);
+    reset(&mut bytes);
+    SCRATCH.set(bytes);
+    result
 }
 
 #[cfg(test)]

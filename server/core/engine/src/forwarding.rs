@@ -225,6 +225,14 @@ impl Forwarding {
         Ok(())
     }
 
+    /// When the previous command was forwarded, if that was just before one whose reply belongs at this output offset. It
+    /// saves a pipeline a reading of the clock for each command.
+    #[inline]
+    pub fn adjacent_ms(&self, output_offset: usize) -> Option<u64> {
+        let last = self.pending.back()?;
+        (self.has_outgoing() && last.output_offset == output_offset).then_some(last.sent_ms)
+    }
+
     /// Keeps the timing of the read that was forwarded last, until it has its reply.
     pub fn time_last_read(&mut self, timing: ReadTiming) {
         if let Some(last) = self.pending.back_mut() {

@@ -3,7 +3,7 @@
 use crate::clients::Client;
 use larder_cluster::id::Id;
 use larder_config::{Durability, NamedVariants};
-use larder_replication::command_encoding::push_command;
+use larder_replication::command_encoding::{self, push_command};
 use larder_request::error_reply::RETURNED;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -113,7 +113,7 @@ impl OutgoingRequest {
 
     /// A single command in a database, whose result the node itself needs.
     pub fn of_node(to: Id, db: usize, request: Arc<[u8]>, receiver: Arc<dyn NodeRequest>) -> OutgoingRequest {
-        let reply_handle = ReplyHandle::with_receiver(ResultReceiver::Node(receiver), request.clone());
+        let reply_handle = ReplyHandle::with_receiver(ResultReceiver::Node(receiver));
         OutgoingRequest {
             db: Some(db),
             reply_handle: Some(reply_handle),
@@ -136,7 +136,6 @@ pub enum PeerResult {
 /// Where the result of a request goes: to a client, whose connection is then woken, or to the node itself.
 pub struct ReplyHandle {
     receiver: ResultReceiver,
-    request: Arc<[u8]>,
     /// Set while `state` is locked. A connection asks for many results that have not arrived, and needs no lock for that.
     is_complete: AtomicBool,
     is_withdrawn: AtomicBool,
@@ -176,25 +175,25 @@ pub enum ResultInterest {
 
 impl ReplyHandle {
     /// Creates the handle for a client's request.
-    pub fn new(client: Arc<Client>, request: Arc<[u8]>) -> Arc<ReplyHandle> {
-        ReplyHandle::with_receiver(ResultReceiver::Client(client), request)
+    pub fn new(client: Arc<Client>) -> Arc<ReplyHandle> {
+        ReplyHandle::with_receiver(ResultReceiver::Client(client))
     }
 
     /// Like [`ReplyHandle::new`], for a request that is never sent again.
-    pub fn unordered(client: Arc<Client>, request: Arc<[u8]>) -> Arc<ReplyHandle> {
-        ReplyHandle::with_receiver(ResultReceiver::Unordered(client), request)
+    pub fn unordered(client: Arc<Client>) -> Arc<ReplyHandle> {
+        ReplyHandle::with_receiver(ResultReceiver::Unordered(client))
     }
 
-    fn with_receiver(receiver: ResultReceiver, request: Arc<[u8]>) -> Arc<ReplyHandle> {
+    fn with_receiver(receiver: ResultReceiver) -> Arc<ReplyHandle> {
         let (is_complete, is_withdrawn, state) = Default::default();
-        Arc::new(ReplyHandle { receiver, request, is_complete, is_withdrawn, state })
+        Arc::new(ReplyHandle { receiver, is_complete, is_withdrawn, state })
     }
 
     /// The command that releases a lease if it was granted after the client had left.
-    pub fn lease_release(&self, result: &PeerResult) -> Option<Vec<u8>> {
+    pub fn lease_release(&self, request: &[u8], result: &PeerResult) -> Option<Vec<u8>> {
         let PeerResult::Reply(reply) = result else { return None };
         let token = granted(reply).filter(|_| self.is_abandoned())?;
-        Some(release_lease_request(first_key(&self.request)?, token))
+        Some(release_lease_request(first_key(request)?, token))
     }
 
     /// Stores the result. Only the first one counts.
@@ -359,13 +358,11 @@ pub struct RemoteLease {
 }
 
 /// Encodes a command for the wire.
-pub fn encode_request<'a>(words: impl ExactSizeIterator<Item = &'a [u8]> + Clone) -> Arc<[u8]> {
-    /// Room for the length and the line ends of a word, or for the number of words.
-    const FRAME_BYTES: usize = 16;
-    let bytes: usize = words.clone().map(|word| word.len() + FRAME_BYTES).sum();
-    let mut request = Vec::with_capacity(FRAME_BYTES + bytes);
-    push_command(&mut request, words);
-    request.into()
+pub fn encode_request<'a>(words: impl ExactSizeIterator<Item = &'a [u8]>) -> Arc<[u8]> {
+    command_encoding::with_scratch(|request| {
+        push_command(request, words);
+        Arc::from(&request[..])
+    })
 }
 
 /// The command that releases the lease of a key.

@@ -83,6 +83,8 @@ pub struct WorkerStats {
     /// Rounds in which requests have run, and their time. `INFO` shows them as cycles of the event loop.
     pub rounds: Counter,
     pub round_nanos: Counter,
+    /// Commands forwarded to other nodes.
+    pub forwarded: Counter,
     by_command: Box<[CommandCounters]>,
     /// Indexed by [`MemcachedEvent`].
     pub memcached: [Counter; MemcachedEvent::NotStored as usize + 1],
@@ -104,8 +106,6 @@ pub struct Stats {
     pub killed_for_output: AtomicU64,
     /// Connections that were closed because of `maxmemory-clients`.
     pub evicted_clients: AtomicU64,
-    /// Commands forwarded to other nodes.
-    pub forwarded: AtomicU64,
     pub killed_for_input: AtomicU64,
     /// Commands of the primary or of an append-only file that have not had their whole effect.
     pub unexpected_errors: AtomicU64,
@@ -157,6 +157,7 @@ impl Stats {
             writes: Counter::default(),
             rounds: Counter::default(),
             round_nanos: Counter::default(),
+            forwarded: Counter::default(),
             by_command: (0..command_count).map(|_| CommandCounters::default()).collect(),
             memcached: Default::default(),
         };
@@ -166,7 +167,6 @@ impl Stats {
             connections_rejected: AtomicU64::new(0),
             killed_for_output: AtomicU64::new(0),
             evicted_clients: AtomicU64::new(0),
-            forwarded: AtomicU64::new(0),
             killed_for_input: AtomicU64::new(0),
             unexpected_errors: AtomicU64::new(0),
             replication_input: AtomicU64::new(0),
@@ -300,6 +300,11 @@ impl Stats {
         self.rates.lock().recent_rounds
     }
 
+    /// The commands that were forwarded to other nodes.
+    pub fn forwarded(&self) -> u64 {
+        self.workers.iter().map(|worker| worker.forwarded.get()).sum()
+    }
+
     /// The microseconds of all commands.
     pub fn command_micros(&self) -> u64 {
         self.workers.iter().flat_map(|worker| &worker.by_command).map(|counters| counters.nanos.get()).sum::<u64>()
@@ -315,6 +320,7 @@ impl Stats {
             }
             worker.rounds.reset();
             worker.round_nanos.reset();
+            worker.forwarded.reset();
             worker.memcached.iter().for_each(Counter::reset);
             for counters in &worker.by_command {
                 for counter in [&counters.calls, &counters.nanos, &counters.rejected, &counters.failed] {
@@ -328,7 +334,6 @@ impl Stats {
             &self.connections_rejected,
             &self.killed_for_output,
             &self.evicted_clients,
-            &self.forwarded,
             &self.killed_for_input,
             &self.unexpected_errors,
             &self.replication_input,

@@ -471,7 +471,7 @@ impl RequestPipeline {
                 continue;
             }
             if let Some(answer) = &answered.reply_handle {
-                if let Some(request) = answer.lease_release(&result) {
+                if let Some(request) = answer.lease_release(&answered.request, &result) {
                     let release = OutgoingRequest::without_reply(connection.to, request.into());
                     connection.enqueue(OutgoingRequest { db: answered.db, ..release });
                 }

@@ -88,7 +88,7 @@ pub fn stats(source: &InfoSource<'_>, fields: &mut InfoText) {
     source.engine.users.log.counts().for_each(|(name, count)| fields.put(name, count));
     let stats = &source.engine.stats;
     fields.put("larder_clients_cut_for_output", stats.killed_for_output.load(Relaxed));
-    fields.put("larder_forwarded_commands", stats.forwarded.load(Relaxed));
+    fields.put("larder_forwarded_commands", stats.forwarded());
     fields.put("larder_pooled_connections", source.engine.routing_notices.pooled_connections.load(Relaxed));
     fields.put("larder_cross_slot_commands", source.engine.routing_notices.cross_slot_commands.load(Relaxed));
     fields.put("larder_clients_cut_for_input", stats.killed_for_input.load(Relaxed));

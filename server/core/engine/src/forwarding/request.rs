@@ -315,8 +315,8 @@ impl ForwardedRequest {
                 request => request,
             };
             let handle = match self.plan {
-                ForwardPlan::Announce { .. } => ReplyHandle::unordered(client.clone(), request.clone()),
-                _ => ReplyHandle::new(client.clone(), request.clone()),
+                ForwardPlan::Announce { .. } => ReplyHandle::unordered(client.clone()),
+                _ => ReplyHandle::new(client.clone()),
             };
             part.state = PartState::Sent(handle.clone());
             if let Some(fetch) = self.copy_fetch.take() {

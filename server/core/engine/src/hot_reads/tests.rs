@@ -90,7 +90,7 @@ fn a_hot_key_is_fetched_once_for_all_reads() {
     let fetch = heat(&hot_reads);
     let client = client();
     let (HotRead::Await(awaited), None) = hot_reads.read(0, KEY, place(7), AGE_MAX) else { panic!("one is under way") };
-    let (early, late) = (ReplyHandle::new(client.clone(), Arc::default()), ReplyHandle::new(client, Arc::default()));
+    let (early, late) = (ReplyHandle::new(client.clone()), ReplyHandle::new(client));
     awaited.pass_result_to(early.clone());
     fetch.complete(found("v", 5000));
     awaited.pass_result_to(late.clone());
@@ -144,7 +144,7 @@ fn results_without_a_value_send_the_read_itself() {
         (PeerResult::Unknown, ""),
     ] {
         let hot_reads = hot_reads();
-        let (fetch, reply) = (heat(&hot_reads), ReplyHandle::new(client(), Arc::default()));
+        let (fetch, reply) = (heat(&hot_reads), ReplyHandle::new(client()));
         fetch.pass_result_to(reply.clone());
         fetch.complete(result.clone());
         assert_eq!(reply.take(), Some(PeerResult::NotRun(expected.into())), "{result:?}");

@@ -10,14 +10,11 @@
 use super::Replication;
 use crate::clients::Client;
 use larder_base::number::Digits;
-use larder_replication::command_encoding;
+use larder_replication::command_encoding::{self, reset, with_scratch};
 use larder_request::words::RequestWords;
 use larder_store::{ChangeKind, Key, KeyChange, LockedKeys, Store, StripeSet};
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::sync::atomic::Ordering::Relaxed;
-
-/// A thread reuses its buffers up to this size, so that recording a command allocates nothing.
-const KEPT_BYTES_MAX: usize = 32 * 1024;
 
 /// What this thread collects for the stream.
 #[derive(Default)]
@@ -53,26 +50,6 @@ struct PendingTransaction {
 
 thread_local! {
     static RECORDER: RefCell<Recorder> = RefCell::default();
-    /// The buffer for commands that are recorded beside the running one, such as deletions.
-    static SCRATCH: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
-}
-
-/// Empties a buffer for its next use.
-#[inline]
-fn reset(buffer: &mut Vec<u8>) {
-    buffer.clear();
-    if buffer.capacity() > KEPT_BYTES_MAX {
-        *buffer = Vec::new();
-    }
-}
-
-/// Lends an empty buffer to a function.
-fn with_scratch<R>(run: impl FnOnce(&mut Vec<u8>) -> R) -> R {
-    let mut bytes = SCRATCH.take();
-    let result = run(&mut bytes);
-    reset(&mut bytes);
-    SCRATCH.set(bytes);
-    result
 }
 
 impl PendingTransaction {

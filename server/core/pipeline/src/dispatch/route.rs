@@ -506,8 +506,8 @@ impl Call<'_> {
         let options =
             PeerConnectionOptions { user: user_to_check(info, session), ..session.peer_options(reply.protocol()) };
         let timeout_ms = self.engine.cluster.forward_timeout_ms();
-        let mut forwarded =
-            ForwardedRequest::new(reply.out.len(), plan, options, self.engine.clock.steady_ms(), timeout_ms);
+        let now_ms = session.forwarding().adjacent_ms(reply.out.len()).unwrap_or_else(|| self.engine.clock.steady_ms());
+        let mut forwarded = ForwardedRequest::new(reply.out.len(), plan, options, now_ms, timeout_ms);
         (forwarded.dedicated, forwarded.is_repeatable, forwarded.cancel_reply) =
             (dedicated, is_repeatable, cancel_reply);
         forwarded.db = session.db;
@@ -533,8 +533,9 @@ impl Call<'_> {
         if let Some(fetch) = copy_fetch {
             forwarded.await_copy(fetch);
         }
-        let (client, is_shared) = (session.client.clone(), session.leases.is_shared);
-        session.forwarding().send(forwarded, slot_access.view, &client, is_shared)?;
+        let client = &session.client;
+        let forwarding = session.forwarding.get_or_insert_default();
+        forwarding.send(forwarded, slot_access.view, client, session.leases.is_shared)?;
         if cancel_reply.is_some() {
             client.block(true);
         }
@@ -542,7 +543,7 @@ impl Call<'_> {
             session.note_first_forward(self.engine, slot_access.view);
         }
         read_waits::note_forwarding(self.engine, info, session);
-        self.engine.stats.forwarded.fetch_add(1, Relaxed);
+        self.engine.stats.worker(session.worker).forwarded.add(1);
         if info.row.scope == LockScope::Transaction {
             reset(self.engine, session);
         }

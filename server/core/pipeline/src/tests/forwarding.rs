@@ -111,7 +111,7 @@ fn commands_go_to_the_node_that_has_the_keys() {
     client.check("GET b", "$1 1");
     answer(&sent[0], "$1 1");
     assert_eq!(done(&mut client, 0).as_deref(), Some("$1 1"));
-    assert_eq!(client.node.stats.forwarded.load(std::sync::atomic::Ordering::Relaxed), 2);
+    assert_eq!(client.node.stats.forwarded(), 2);
     // Invalid calls are not forwarded.
     client.check("GET", "-ERR wrong number of arguments for 'get' command");
     client.check("SINTERSTORE b foo", CROSSSLOT);

@@ -24,8 +24,7 @@ fn consecutive_results_wake_their_client_once() {
         client.session.client.set_waker(&Waker::from(counter.clone()));
         counter
     });
-    let handles =
-        [0, 0, 0, 1, 1, 0].map(|at: usize| ReplyHandle::new(clients[at].session.client.clone(), Arc::default()));
+    let handles = [0, 0, 0, 1, 1, 0].map(|at: usize| ReplyHandle::new(clients[at].session.client.clone()));
     let reply = |number: usize| PeerResult::Reply(format!(":{number}\r\n").into_bytes());
     let mut delivery = ResultDelivery::default();
     for (number, handle) in handles.iter().enumerate() {
