@@ -83,6 +83,37 @@ fn main() {
             median(|[_, two, apart]| two / apart),
         );
     }
+    if filters.is_empty() || filters.iter().any(|part| "the stream alone".contains(part)) {
+        let node = start(&Case { replicates: true, ..SET });
+        let mut nanos: Vec<f64> = (0..ROUNDS).map(|_| 1e9 / append_rate(&node)).collect();
+        nanos.sort_by(f64::total_cmp);
+        println!(
+            "\nWith two threads that do nothing else, the stream takes a write every {:.0} ns.",
+            nanos[ROUNDS / 2]
+        );
+    }
+}
+
+/// Writes a second that two threads add to the stream. No number of workers can exceed it.
+fn append_rate(node: &Engine) -> f64 {
+    let append = |name: u8| {
+        // With this key, a `DEL` is about as long as the `SET`s.
+        let name = [name; 120];
+        let key = node.store.key(&name);
+        let started = Instant::now();
+        let mut writes = 0;
+        while started.elapsed() < ROUND_TIME {
+            for _ in 0..100 {
+                node.replication.record_delete(&node.store, 0, key);
+            }
+            writes += 100;
+        }
+        f64::from(writes) / started.elapsed().as_secs_f64()
+    };
+    thread::scope(|threads| {
+        let writers = [b'a', b'b'].map(|name| threads.spawn(move || append(name)));
+        writers.into_iter().map(|writer| writer.join().expect("a writer does not panic")).sum()
+    })
 }
 
 fn start(case: &Case) -> Arc<Engine> {

@@ -86,6 +86,7 @@ impl ReplicationBuffer {
             return is_full;
         }
         if !self.last.is_empty() {
+            self.last.shrink_to_fit();
             self.full.push_back((Arc::new(std::mem::take(&mut self.last)), self.end));
         }
         self.end += bytes.len() as u64;

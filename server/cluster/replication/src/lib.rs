@@ -5,3 +5,4 @@ pub mod buffer;
 pub mod command_encoding;
 pub mod handshake;
 pub mod history;
+pub mod staging;

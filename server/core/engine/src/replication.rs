@@ -6,7 +6,7 @@
 //! A replica runs its primary's stream and passes the same bytes on to its own replicas. So all nodes of a chain share
 //! one history. The sockets are in `net`.
 //!
-//! Lock order: stripe, then `Replication::state`, then `Replication::losses`.
+//! Lock order: stripe, then `Replication::state`, then a lane of its staging area or `Replication::losses`.
 
 mod acks;
 mod aof_feed;
@@ -20,6 +20,7 @@ mod publish;
 mod read_misses;
 mod readers;
 mod replicas;
+mod state_lock;
 mod upstream;
 
 use crate::barrier::Barrier;
@@ -33,7 +34,6 @@ use failover::Failover;
 pub use failover::{FailoverOptions, FailoverStep};
 pub use handshake::{ReplicaHandshake, SyncRequest};
 pub use info::{ShownRole, buffered_bytes, fill_info, role};
-use larder_base::cache_line::OwnLine;
 use larder_base::hash::ProcessHasher;
 use larder_cluster::id::Id;
 use larder_config::LiveSettings;
@@ -56,6 +56,7 @@ use readers::Outflow;
 pub use readers::{AwaitedInflow, Inflow, UnreadProbe};
 pub use replicas::{AttachedReplica, ReplicaDropped, ReplicaInfo, ReplicaPhase};
 use replicas::{ConnectedReplica, DepartedReplica};
+use state_lock::StateLock;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
@@ -75,9 +76,6 @@ const AOF_FAILED: u8 = 4;
 
 /// Replies wait until their writes are sent to the replicas that have readers.
 const HAS_READERS: u8 = 32;
-
-/// How often a write tries the lock of the stream before it sleeps: for a few microseconds.
-const APPEND_SPINS: usize = 100;
 
 /// Wakes a thread of `net`.
 type WakeHook = OnceLock<Box<dyn Fn() + Send + Sync>>;
@@ -131,7 +129,7 @@ pub struct Replication {
     pub inflow: Inflow,
     outflow: Outflow,
     losses: Mutex<LossStats>,
-    state: OwnLine<Mutex<ReplicationState>>,
+    state: StateLock,
     feed_wake_hook: WakeHook,
     follow_wake_hook: WakeHook,
 }
@@ -144,11 +142,15 @@ pub struct ResyncCounts {
     pub partial_refused: AtomicU64,
 }
 
-/// All workers take its lock for each write. The fields for that come first, so that they share the lock's cache line.
+/// Writes take its lock, unless they are staged. The fields for that come first, so that they share the lock's cache line.
 #[repr(C)]
 struct ReplicationState {
     /// The database selected in the stream; `None` if the next write must select one.
     selected_db: Option<usize>,
+    /// Rises while many writes find the lock taken.
+    contention: u8,
+    /// Whether the buffer has filled a block since it was last trimmed by a write.
+    has_new_block: bool,
     /// Its offsets continue even without a backlog.
     buffer: ReplicationBuffer,
     history: ReplicationHistory,
@@ -216,11 +218,13 @@ impl Default for Replication {
             inflow: Inflow::default(),
             outflow: Outflow::default(),
             losses: Mutex::default(),
-            state: OwnLine(Mutex::new(ReplicationState {
+            state: StateLock::new(ReplicationState {
                 history: ReplicationHistory::new(random_id()),
                 buffer: ReplicationBuffer::default(),
                 is_active: false,
                 selected_db: None,
+                contention: 0,
+                has_new_block: false,
                 upstream: None,
                 failover: None,
                 generation: 0,
@@ -242,7 +246,7 @@ impl Default for Replication {
                 former_primary: None,
                 no_replicas_since: None,
                 backlog_bytes: 1 << 20,
-            })),
+            }),
             feed_wake_hook: OnceLock::new(),
             follow_wake_hook: OnceLock::new(),
         }
@@ -268,37 +272,6 @@ impl Replication {
     pub fn set_wake_hooks(&self, feed: Box<dyn Fn() + Send + Sync>, follow: Box<dyn Fn() + Send + Sync>) {
         // A second call would come from the same node and change nothing.
         let _ = (self.feed_wake_hook.set(feed), self.follow_wake_hook.set(follow));
-    }
-
-    /// Appends complete commands to the stream. `first` and `last` are the databases that they start and end in.
-    ///
-    /// Empties `bytes`, and returns the offset after them. The caller holds the stripes of their keys.
-    fn append(&self, (first, last): (usize, usize), bytes: &mut Vec<u8>) -> u64 {
-        // The holder is done in a moment. `lock` would soon yield the core, while this thread holds a stripe.
-        let spin = |_| {
-            let state = if self.state.is_locked() { None } else { self.state.try_lock() };
-            state.or_else(|| {
-                std::hint::spin_loop();
-                None
-            })
-        };
-        let mut state =
-            self.state.try_lock().or_else(|| (0..APPEND_SPINS).find_map(spin)).unwrap_or_else(|| self.state.lock());
-        if state.selected_db != Some(first) {
-            let mut select = Vec::with_capacity(24);
-            command_encoding::push_select(&mut select, first);
-            state.buffer.push(&select);
-        }
-        state.selected_db = Some(last);
-        if state.buffer.push_from(bytes) {
-            state.trim_backlog();
-            self.slow_down_for_aof(&state);
-        }
-        // Senders check for more bytes under this lock before they sleep.
-        if self.is_feed_asleep.load(Relaxed) {
-            self.batch_duties.fetch_or(WAKE_FEED, Relaxed);
-        }
-        state.buffer.end()
     }
 
     /// Appends a text for the replicas, if the node is a primary. Servers that do not know it ignore it.
@@ -455,7 +428,6 @@ impl Replication {
         }
         state.no_replicas_since = None;
         let (limits, is_primary) = (settings.client_output_buffer_limit().replica, state.upstream.is_none());
-        state.disconnect_slow_replicas(limits);
         drop(state);
         let period = settings.repl_ping_replica_period().as_secs().max(1);
         if is_primary && seconds.is_multiple_of(period) {
