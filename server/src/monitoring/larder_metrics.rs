@@ -118,6 +118,12 @@ fn node(engine: &Engine, fields: &InfoFields, out: &mut Exposition) {
         ("larder_lost_writes_total", "larder_lost_writes_total", Counter, "Writes that a former primary discarded."),
         ("larder_forwarded_commands", "larder_forwarded_commands_total", Counter, "Commands forwarded to other nodes."),
         (
+            "larder_replica_write_delays",
+            "larder_replica_write_delays_total",
+            Counter,
+            "Times that a client's writes have waited for a slow replica.",
+        ),
+        (
             "larder_pooled_connections",
             "larder_pooled_connections_total",
             Counter,

@@ -345,6 +345,9 @@ impl ReplicaSender<'_> {
                 Some(chunk) => {
                     has_started = true;
                     self.send(&chunk).await?;
+                    if let Some(number) = number {
+                        self.engine.replication.note_replica_progress(number);
+                    }
                 }
                 None => break,
             }
@@ -478,12 +481,17 @@ impl ReplicaSender<'_> {
 }
 
 /// Runs a write to a replica's socket. If it has to wait, the replies to clients stop waiting for that replica.
+/// If it ends after that, the replica is alive.
 async fn release_if_full<T>(engine: &Engine, number: u64, write: impl Future<Output = T>) -> T {
     let mut write = pin!(write);
+    let mut was_full = false;
     poll_fn(|cx| {
         let written = write.as_mut().poll(cx);
         if written.is_pending() {
+            was_full = true;
             engine.replication.note_socket_full(number);
+        } else if was_full {
+            engine.replication.note_replica_progress(number);
         }
         written
     })

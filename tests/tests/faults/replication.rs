@@ -24,6 +24,7 @@ mod promotion;
 mod session;
 mod short_waits;
 mod slow_readers;
+mod slow_replicas;
 mod tags;
 mod tools;
 mod valkey;

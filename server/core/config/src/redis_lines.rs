@@ -39,6 +39,7 @@ const OWN_SETTINGS: &[&str] = &[
     "origins",
     "otlp-endpoint",
     "rdb-version-check",
+    "repl-write-delay-max",
     "routing",
     "rule",
     "salvage",

@@ -440,6 +440,10 @@ settings! {
     repl_backlog_ttl: Option<Duration> = replication("repl-backlog-ttl", timed(SettingUnit::Seconds, 3600, 0, LONG)),
     /// How long a replication link may be silent before it is closed.
     repl_timeout: Duration = replication("repl-timeout", timed(SettingUnit::Seconds, 60, 1, INT)),
+    /// How long a client's writes wait at most for a replica that is about to exceed client-output-buffer-limit. 0 never
+    /// delays them, so a slow replica is disconnected, as in Redis.
+    repl_write_delay_max: Option<Duration> =
+        replication("repl-write-delay-max", timed(SettingUnit::Millis, 100, 0, INT)),
     /// How often an idle primary pings its replicas.
     repl_ping_replica_period: Duration =
         replication("repl-ping-replica-period", timed(SettingUnit::Seconds, 10, 1, INT))

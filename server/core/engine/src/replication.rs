@@ -20,6 +20,7 @@ mod publish;
 mod read_misses;
 mod readers;
 mod replicas;
+mod slow_replicas;
 mod state_lock;
 mod upstream;
 
@@ -41,6 +42,7 @@ use larder_replication::buffer::ReplicationBuffer;
 use larder_replication::command_encoding;
 pub use larder_replication::handshake::RELAYS_VALKEY;
 use larder_replication::history::ReplicationHistory;
+use larder_replication::pace::LagLimits;
 use larder_store::Store;
 use lost_writes::LossStats;
 pub use lost_writes::{LossSummary, LostTail, LostWrites};
@@ -90,6 +92,7 @@ pub struct Replication {
     records_writes: AtomicBool,
     /// Why commands may be refused or have to wait, as bits: `READ_ONLY`, `LINK_DOWN`, `TOO_FEW_REPLICAS`, `AOF_BEHIND`.
     refusals: AtomicU8,
+    has_slow_replica: AtomicBool,
     serves_stale: AtomicBool,
     is_read_only: AtomicBool,
     /// `min-replicas-to-write` and `min-replicas-max-lag`, the latter in milliseconds.
@@ -184,6 +187,7 @@ struct ReplicationState {
     /// When the last replica disconnected.
     no_replicas_since: Option<Instant>,
     backlog_bytes: u64,
+    lag_limits: LagLimits,
 }
 
 impl Default for Replication {
@@ -193,6 +197,7 @@ impl Default for Replication {
             has_valkey_base: AtomicBool::new(false),
             records_writes: AtomicBool::new(false),
             refusals: AtomicU8::new(0),
+            has_slow_replica: AtomicBool::new(false),
             serves_stale: AtomicBool::new(true),
             is_read_only: AtomicBool::new(true),
             replicas_min: AtomicU64::new(0),
@@ -246,6 +251,7 @@ impl Default for Replication {
                 former_primary: None,
                 no_replicas_since: None,
                 backlog_bytes: 1 << 20,
+                lag_limits: LagLimits::NONE,
             }),
             feed_wake_hook: OnceLock::new(),
             follow_wake_hook: OnceLock::new(),
@@ -428,6 +434,8 @@ impl Replication {
         }
         state.no_replicas_since = None;
         let (limits, is_primary) = (settings.client_output_buffer_limit().replica, state.upstream.is_none());
+        state.disconnect_slow_replicas(limits);
+        self.update_slow_replicas(&mut state);
         drop(state);
         let period = settings.repl_ping_replica_period().as_secs().max(1);
         if is_primary && seconds.is_multiple_of(period) {

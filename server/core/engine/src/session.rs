@@ -85,6 +85,8 @@ pub struct Session {
     pub read_timing: Option<ReadTiming>,
     /// Whether requests have arrived since a read on this replica last waited for the primary's stream.
     pub has_new_input: bool,
+    /// When the writes of this batch stop waiting for a slow replica, in `Clock::steady_ms`.
+    pub write_delay_end_ms: Option<u64>,
     /// The options of `CLIENT TRACKING`, if it is on.
     pub tracking: Option<Box<TrackingOptions>>,
     /// `None` without subscriptions.
@@ -205,6 +207,7 @@ impl Session {
             polled_reads: None,
             read_timing: None,
             has_new_input: false,
+            write_delay_end_ms: None,
             tracking: None,
             subscriptions: None,
             cluster: ClusterAwareness::default(),

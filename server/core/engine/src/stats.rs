@@ -106,6 +106,8 @@ pub struct Stats {
     pub killed_for_output: AtomicU64,
     /// Connections that were closed because of `maxmemory-clients`.
     pub evicted_clients: AtomicU64,
+    /// Batches whose writes have waited for a slow replica.
+    pub replica_write_delays: AtomicU64,
     pub killed_for_input: AtomicU64,
     /// Commands of the primary or of an append-only file that have not had their whole effect.
     pub unexpected_errors: AtomicU64,
@@ -167,6 +169,7 @@ impl Stats {
             connections_rejected: AtomicU64::new(0),
             killed_for_output: AtomicU64::new(0),
             evicted_clients: AtomicU64::new(0),
+            replica_write_delays: AtomicU64::new(0),
             killed_for_input: AtomicU64::new(0),
             unexpected_errors: AtomicU64::new(0),
             replication_input: AtomicU64::new(0),
@@ -334,6 +337,7 @@ impl Stats {
             &self.connections_rejected,
             &self.killed_for_output,
             &self.evicted_clients,
+            &self.replica_write_delays,
             &self.killed_for_input,
             &self.unexpected_errors,
             &self.replication_input,

@@ -250,8 +250,21 @@ impl TestClient {
 
     /// Attaches a replica, and adds its number.
     pub fn with_replica(self) -> (TestClient, u64) {
+        self.attach_replica(true)
+    }
+
+    /// Attaches a replica that is alive and far behind, and adds its number.
+    pub fn with_slow_replica(self) -> (TestClient, u64) {
+        self.configure("client-output-buffer-limit", "replica 4000 0 0");
+        let (mut client, number) = self.attach_replica(false);
+        client.call(&[b"SET", b"unsent", &[b'x'; 3500]]);
+        client.node.replication.note_replica_progress(number);
+        (client, number)
+    }
+
+    fn attach_replica(self, never_acks: bool) -> (TestClient, u64) {
         let client = self.connect().session.client.clone();
-        let replica = ReplicaInfo { client, host: "h".into(), port: 1, never_acks: true, node: None };
+        let replica = ReplicaInfo { client, host: "h".into(), port: 1, never_acks, node: None };
         let entered =
             self.node.barrier.run_exclusive(|| self.node.replication.attach_for_full_resync(&self.node.store, replica));
         (self, entered.number)

@@ -193,8 +193,12 @@ impl Replication {
         let end = state.buffer.end();
         let Some(replica) = state.replicas.get_mut(&number) else { return };
         // Ignore offsets beyond the end of the stream.
-        replica.acked = replica.acked.max(offset.min(end));
+        let offset = offset.min(end);
         replica.acked_at = Instant::now();
+        if offset > replica.acked {
+            replica.acked = offset;
+            state.note_progress(number);
+        }
         self.update_acked(&mut state);
         if state.failover.is_some() {
             drop(state);

@@ -6,6 +6,7 @@ use larder_cluster::id::Id;
 use larder_config::OutputLimit;
 use larder_replication::buffer::{ReplicationBuffer, StreamChunk};
 use larder_replication::history::Ancestry;
+use larder_replication::pace::ReplicaPace;
 use larder_store::Store;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -71,6 +72,9 @@ pub(super) struct ConnectedReplica {
     pub sent: Option<u64>,
     /// Since when it has exceeded the soft limit of `client-output-buffer-limit`.
     slow_since: Option<Instant>,
+    pub pace: ReplicaPace,
+    /// When the log last said that writes wait for it.
+    pub warned_at: Option<Instant>,
     /// Whether it was cut off, so that nothing is kept for it.
     pub is_lost: bool,
 }
@@ -130,6 +134,8 @@ impl ReplicationState {
             has_readers: false,
             sent: None,
             slow_since: None,
+            pace: ReplicaPace::default(),
+            warned_at: None,
             is_lost: false,
         };
         self.replicas.insert(number, replica);
@@ -254,13 +260,16 @@ impl Replication {
     /// [`ReplicaDropped`]
     pub fn next_chunks(&self, number: u64, bytes_min: usize, sleeps: bool) -> Result<Vec<StreamChunk>, ReplicaDropped> {
         let mut state = self.state.lock();
-        let ReplicationState { replicas, buffer, .. } = &mut *state;
+        let ReplicationState { replicas, buffer, lag_limits, .. } = &mut *state;
         let replica = replicas.get_mut(&number).filter(|replica| !replica.is_lost).ok_or(ReplicaDropped)?;
         if !buffer.contains(replica.position) {
             return Err(ReplicaDropped);
         }
         let chunks = buffer.read_many(replica.position, bytes_min);
-        replica.position += chunks.iter().map(|chunk| chunk.bytes().len() as u64).sum::<u64>();
+        let bytes = chunks.iter().map(|chunk| chunk.bytes().len() as u64).sum();
+        replica.position += bytes;
+        replica.pace.note_sent(bytes, buffer.end() - replica.position, *lag_limits);
+        self.update_slow_replicas(&mut state);
         if chunks.is_empty() && sleeps {
             self.is_feed_asleep.store(true, Relaxed);
         }
@@ -289,6 +298,7 @@ impl Replication {
         state.no_replicas_since = state.replicas.is_empty().then(Instant::now);
         state.trim_backlog();
         self.update_outflow(&state);
+        self.update_slow_replicas(&mut state);
         self.update_acked(&mut state);
     }
 

@@ -109,6 +109,7 @@ impl Replication {
             state.has_new_block = false;
             state.trim_backlog();
             self.slow_down_for_aof(&state);
+            self.update_slow_replicas(&mut state);
         }
         // Senders check for more bytes under this lock before they sleep. So the write after that is never staged.
         if self.is_feed_asleep.load(Relaxed) {

@@ -315,6 +315,7 @@ impl Replication {
         }
         let mut state = self.state.lock();
         state.backlog_bytes = config.repl_backlog_size.0;
+        self.apply_lag_limits(&mut state, &config);
         self.update_refusals(&state);
     }
 

@@ -268,6 +268,7 @@ impl Call<'_> {
             {
                 return Ok(self.push_back());
             }
+            Gate::SlowReplica => return Ok(self.wait_for_slow_replica(info, flags, session)),
             Gate::Durability if info.row.flags.contains(Flags::POPS) && engine.cluster.is_on() => {
                 durability::admit_pop(&engine.cluster.view(), session.durability(engine))?;
             }
@@ -286,6 +287,23 @@ impl Call<'_> {
             | Gate::Durability => {}
         }
         Ok(CommandRoute::Local)
+    }
+
+    /// Delays a command that may add to the stream. The waits of a pipeline share one deadline, so they do not add up.
+    fn wait_for_slow_replica(&self, info: &CommandInfo, flags: Flags, session: &mut Session) -> CommandRoute {
+        let engine = self.engine;
+        let is_queued = session.queue.is_some() && info.row.scope != LockScope::Transaction;
+        let may_write = flags.intersects(Flags::WRITE | Flags::MAY_REPLICATE);
+        let Some(delay_max) = engine.settings.repl_write_delay_max() else { return CommandRoute::Local };
+        if !may_write || is_queued || !session.pending.is_none() {
+            return CommandRoute::Local;
+        }
+        let now_ms = engine.clock.steady_ms();
+        let until_ms = *session.write_delay_end_ms.get_or_insert_with(|| {
+            engine.stats.replica_write_delays.fetch_add(1, Relaxed);
+            now_ms + delay_max.as_millis() as u64
+        });
+        if now_ms < until_ms { self.push_back() } else { CommandRoute::Local }
     }
 
     fn retry_soon(&self) -> CommandRoute {

@@ -92,6 +92,8 @@ gates! { |engine, session, slot_access|
     Waiting: waits_here(session) || session.forwarding.as_ref().is_some_and(|forwarding| !forwarding.is_idle()),
     /// A snapshot is being written. It captures long strings before they change, and delays writes that outrun it.
     Snapshot: engine.store.has_snapshot(),
+    /// A replica is about to fall too far behind, so writes wait.
+    SlowReplica: engine.replication.has_slow_replica(),
     /// Connections in `MONITOR` see all commands.
     Monitors: engine.monitors.count() > 0,
     /// `HOTKEYS` measures all commands.

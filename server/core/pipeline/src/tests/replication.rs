@@ -13,6 +13,7 @@ mod deferred_sync;
 mod forms;
 mod lost_writes;
 mod quorum;
+mod slow_replicas;
 mod upstream;
 
 /// When the nodes of these tests start, in milliseconds since 1970.

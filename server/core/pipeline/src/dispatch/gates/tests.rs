@@ -140,6 +140,10 @@ fn with_closed(gate: Gate) -> (TestClient, Option<TestClient>, &'static str) {
             std::mem::forget(client.node.store.begin_snapshot(usize::MAX, encoder));
             "+OK $1 1"
         }
+        Gate::SlowReplica => {
+            (client, _) = client.with_slow_replica();
+            ""
+        }
         Gate::Monitors => {
             other = Some(client.connect());
             other.iter_mut().for_each(|other| other.check("MONITOR", "+OK"));

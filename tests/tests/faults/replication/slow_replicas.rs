@@ -1,0 +1,91 @@
+//! A primary slows its writers for a replica that cannot keep up, and not for one that has stopped.
+
+use larder_tests::chain::{Resyncs, ServerKind, follow, settle};
+use larder_tests::digest::check_same_data;
+use larder_tests::{Node, wait_until};
+use std::io::{Read, Write};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::time::Duration;
+use std::{io, thread};
+
+const VALUE_BYTES: usize = 64 << 10;
+
+/// The slow link passes a value in this time, which is 16 MiB a second.
+const VALUE_TIME: Duration = Duration::from_millis(4);
+
+/// The stream that the primary keeps for a replica, in values.
+const LIMIT_VALUES: usize = 1024;
+
+/// Listens for one replica, and passes it the primary's bytes slowly.
+fn slow_link(primary: SocketAddr) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    let address = listener.local_addr().expect("it has an address");
+    thread::spawn(move || -> io::Result<()> {
+        let (mut replica, _) = listener.accept()?;
+        let mut primary = TcpStream::connect(primary)?;
+        let (mut from, mut to) = (replica.try_clone()?, primary.try_clone()?);
+        thread::spawn(move || io::copy(&mut from, &mut to));
+        let mut piece = vec![0; VALUE_BYTES];
+        while let Ok(len @ 1..) = primary.read(&mut piece) {
+            replica.write_all(&piece[..len])?;
+            thread::sleep(VALUE_TIME);
+        }
+        replica.shutdown(Shutdown::Both)
+    });
+    address
+}
+
+fn slow_pair(delay_max: &str) -> (Node, Node) {
+    let mut primary = ServerKind::Larder.start(&[("--repl-write-delay-max", delay_max)]);
+    let limit = format!("replica {} 0 0", LIMIT_VALUES * VALUE_BYTES);
+    primary.call_words(&["CONFIG", "SET", "client-output-buffer-limit", &limit]);
+    let mut replica = ServerKind::Larder.start(&[]);
+    follow(&mut replica, slow_link(primary.address()));
+    settle(&mut [&mut primary, &mut replica]);
+    (primary, replica)
+}
+
+fn write_values(primary: &mut Node, count: usize) {
+    for number in 0..count {
+        let value = vec![number as u8; VALUE_BYTES];
+        primary.call_words(&[b"SET", (number % 100).to_string().as_bytes(), &value]);
+    }
+}
+
+/// Writes until a field of `INFO` has a value that satisfies the condition.
+fn write_until(primary: &mut Node, field: &str, condition: fn(i64) -> bool) {
+    wait_until(field, || {
+        write_values(primary, LIMIT_VALUES / 4);
+        condition(primary.info_number(field))
+    });
+}
+
+#[test]
+fn a_slow_replica_stays_connected_and_gets_everything() {
+    let (mut primary, mut replica) = slow_pair("10s");
+    write_until(&mut primary, "larder_replica_write_delays", |delays| delays > 0);
+    write_values(&mut primary, LIMIT_VALUES);
+    assert!(primary.info_number("mem_total_replication_buffers") < (LIMIT_VALUES * VALUE_BYTES) as i64);
+    settle(&mut [&mut primary, &mut replica]);
+    assert_eq!(check_same_data(&[&primary, &replica]), 100);
+    assert_eq!(Resyncs::of(&mut primary).full, 1);
+    assert!(primary.log().contains("writes wait for a slow replica (repl-write-delay-max)"));
+}
+
+#[test]
+fn without_a_delay_a_slow_replica_is_disconnected() {
+    let (mut primary, _replica) = slow_pair("0");
+    write_until(&mut primary, "connected_slaves", |replicas| replicas == 0);
+    assert_eq!(primary.info_number("larder_replica_write_delays"), 0);
+}
+
+#[test]
+fn a_stopped_replica_delays_nobody() {
+    let mut primary = ServerKind::Larder.start(&[]);
+    let mut replica = ServerKind::Larder.start(&[]);
+    follow(&mut replica, primary.address());
+    settle(&mut [&mut primary, &mut replica]);
+    replica.signal("STOP");
+    write_until(&mut primary, "connected_slaves", |replicas| replicas == 0);
+    assert_eq!(primary.info_number("larder_replica_write_delays"), 0);
+}
