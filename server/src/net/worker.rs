@@ -10,6 +10,7 @@ use super::round::ReadBuffers;
 use super::transport::DetachedTransport;
 use larder_base::allocator::MemoryReclaimer;
 use larder_base::while_blocked;
+use larder_commands::scripting::runner;
 use larder_engine::Engine;
 use larder_engine::cache::reset_sampling;
 use larder_engine::usage_survey::SurveyPart;
@@ -301,6 +302,9 @@ async fn background_tasks(worker: Rc<Worker>) {
             yield_to_connections().await;
         }
         worker.free_ended_tasks();
+        if second.is_some() {
+            runner::free_dropped_scripts(engine, worker.number);
+        }
         freed.purge_if_due(engine.store.used_bytes());
         has_work |= survey.is_due(&engine.usage_survey) || engine.store.is_over() || engine.barrier.is_busy();
         wait_for_tick(&worker, tick_began, has_work).await;

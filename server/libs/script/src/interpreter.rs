@@ -122,6 +122,12 @@ impl Interpreter {
         self.is_interrupted || self.used_bytes() > self.memory_max / 2
     }
 
+    /// Frees everything that scripts can no longer reach.
+    pub fn collect_garbage(&self) {
+        // Only a finalizer can fail, and the sandbox has none.
+        let _ = self.lua.gc_collect();
+    }
+
     /// The memory usage in bytes.
     pub fn used_bytes(&self) -> usize {
         self.lua.used_memory()

@@ -42,6 +42,8 @@ pub struct ScriptRunner {
     functions: HashMap<Vec<u8>, Rc<Script>, ProcessHasher>,
     /// The version of the libraries that they are from.
     functions_version: u64,
+    /// Whether scripts or libraries were dropped since the last full garbage collection.
+    has_garbage: bool,
     pub buffers: ScriptBuffers,
 }
 
@@ -60,22 +62,57 @@ thread_local! {
 pub fn with_runner<R>(engine: &Engine, work: impl FnOnce(&mut ScriptRunner) -> R) -> R {
     let _pages = allocator::pinned();
     let mut runner = RUNNER.take().unwrap_or_default();
-    let generation = engine.scripts.generation();
-    if runner.generation != generation {
-        runner.scripts.clear();
-        runner.kept_scripts = 0;
-        runner.last = None;
-        if let Some(interpreter) = &mut runner.interpreter {
-            interpreter.retain_compiled(|_| false);
-        }
-        runner.generation = generation;
-    }
+    runner.follow_flushes(engine);
     let result = work(&mut runner);
     RUNNER.set(Some(runner));
     result
 }
 
+/// Frees this thread's copies of the scripts and libraries that the node has dropped, even if no other script follows.
+pub fn free_dropped_scripts(engine: &Engine, thread: usize) {
+    let Some(mut runner) = RUNNER.take() else { return };
+    let _pages = allocator::pinned();
+    runner.follow_flushes(engine);
+    runner.follow_libraries(engine);
+    if std::mem::take(&mut runner.has_garbage)
+        && let Some(interpreter) = &runner.interpreter
+    {
+        interpreter.collect_garbage();
+        engine.scripts.note_bytes(thread, interpreter.used_bytes());
+    }
+    RUNNER.set(Some(runner));
+}
+
 impl ScriptRunner {
+    #[inline]
+    fn follow_flushes(&mut self, engine: &Engine) {
+        let generation = engine.scripts.generation();
+        if self.generation != generation {
+            self.scripts = HashMap::default();
+            self.kept_scripts = 0;
+            self.last = None;
+            if let Some(interpreter) = &mut self.interpreter {
+                interpreter.retain_compiled(|_| false);
+                self.has_garbage = true;
+            }
+            self.generation = generation;
+        }
+    }
+
+    #[inline]
+    fn follow_libraries(&mut self, engine: &Engine) {
+        let version = engine.functions.version();
+        if self.functions_version != version {
+            self.functions_version = version;
+            self.functions.clear();
+            if let Some(interpreter) = &mut self.interpreter {
+                let libraries = engine.functions.libraries();
+                interpreter.retain_libraries(|number| libraries.iter().any(|library| library.number == number));
+                self.has_garbage = true;
+            }
+        }
+    }
+
     pub fn interpreter(&mut self) -> Result<&mut Interpreter, ErrorReply> {
         if self.interpreter.is_none() {
             let made = Interpreter::new()
@@ -145,15 +182,7 @@ impl ScriptRunner {
     }
 
     fn find_function(&mut self, engine: &Engine, name: &[u8]) -> Result<Rc<Script>, ErrorReply> {
-        let version = engine.functions.version();
-        if self.functions_version != version {
-            self.functions_version = version;
-            self.functions.clear();
-            if let Some(interpreter) = &mut self.interpreter {
-                let libraries = engine.functions.libraries();
-                interpreter.retain_libraries(|number| libraries.iter().any(|library| library.number == number));
-            }
-        }
+        self.follow_libraries(engine);
         if let Some(function) = self.functions.get(name) {
             return Ok(function.clone());
         }

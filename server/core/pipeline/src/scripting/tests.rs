@@ -43,6 +43,10 @@ fn a_thread_drops_the_scripts_that_the_node_has_forgotten() {
     assert!((500..600).contains(&remembered), "{remembered}");
     client.check(&format!("EVALSHA {digest} 0"), "$4 kept");
     client.check("EVAL \"return 2990\" 0", ":2990");
+    let before = client.node.scripts.interpreter_bytes();
+    client.check("SCRIPT FLUSH", "+OK");
+    larder_commands::scripting::runner::free_dropped_scripts(&client.node, client.session.worker);
+    assert!(client.node.scripts.interpreter_bytes() + 100_000 < before, "{before}");
 }
 
 #[test]
