@@ -265,6 +265,7 @@ impl Connection {
     pub fn receive(&mut self, bytes: &[u8], engine: &Engine, scratch: &mut WorkerScratch, pass: &mut BarrierPass<'_>) {
         self.note_read();
         if self.is_idle() {
+            self.session.write_delay = None;
             let used = self.run_all(bytes, engine, scratch, pass);
             self.buffer_input(&bytes[used..]);
         } else {
@@ -371,6 +372,7 @@ impl Connection {
         let PreparedRequests { range, bytes: Range { start, end } } = prepared;
         self.borrow_output(scratch);
         self.note_read();
+        self.session.write_delay = None;
         let ended = scratch.batch.run(Some(range), &buffer[..end], engine, &mut self.session, &mut self.reply, pass);
         let next = self.end_of_batch(ended, start).unwrap_or(end);
         self.return_output(scratch);

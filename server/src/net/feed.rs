@@ -3,7 +3,7 @@
 //! One thread serves all replicas. Each snapshot is produced by a thread of its own.
 
 use super::connection::{Connection, StreamClosed, WorkerScratch};
-use super::transport::Transport;
+use super::transport::{SendQueue, Transport};
 use super::worker::ConnectionHandoff;
 use larder_engine::Engine;
 use larder_engine::clients::Client;
@@ -55,6 +55,9 @@ const KEEPALIVE_EVERY: Duration = Duration::from_millis(250);
 
 /// How often a replica gets an empty line while it waits for its snapshot.
 const SNAPSHOT_KEEPALIVE_EVERY: Duration = Duration::from_secs(1);
+
+/// How often to ask a full socket whether its replica takes anything. The system only wakes a writer after megabytes.
+const QUEUE_CHECK_EVERY: Duration = Duration::from_millis(10);
 
 /// How long the node waits for replicas to take the rest of the stream when it stops.
 const FINAL_SEND_MAX: Duration = Duration::from_secs(2);
@@ -143,6 +146,7 @@ async fn serve(
     let handshake = connection.session.link.handshake.take().map(|handshake| *handshake).unwrap_or_default();
     let request = connection.session.link.sync_request.take().map_or(SyncRequest::Full, |request| *request);
     let Ok(stream) = Transport::attach(stream) else { return maintenance::disconnect(&engine, connection.session) };
+    let queue = SendQueue::of(&stream);
     let (read, write) = tokio::io::split(stream);
     let replica = ReplicaInfo {
         host: if handshake.host.is_empty() { client.address.host() } else { handshake.host.clone() },
@@ -155,6 +159,7 @@ async fn serve(
         engine: &engine,
         client: &client,
         write,
+        queue,
         stream_grown,
         timeout: engine.settings.repl_timeout(),
     };
@@ -234,6 +239,7 @@ struct ReplicaSender<'a> {
     engine: &'a Arc<Engine>,
     client: &'a Arc<Client>,
     write: WriteHalf<Transport>,
+    queue: SendQueue,
     stream_grown: watch::Receiver<u64>,
     timeout: Duration,
 }
@@ -344,10 +350,9 @@ impl ReplicaSender<'_> {
             match chunk {
                 Some(chunk) => {
                     has_started = true;
-                    self.send(&chunk).await?;
-                    if let Some(number) = number {
-                        self.engine.replication.note_replica_progress(number);
-                    }
+                    let number = number.ok_or(ReplicaError::EmptySnapshot)?;
+                    watch_write(self.engine, number, self.queue, self.send(&chunk)).await?;
+                    self.engine.replication.note_replica_progress(number, Instant::now());
                 }
                 None => break,
             }
@@ -451,7 +456,7 @@ impl ReplicaSender<'_> {
                     }
                     // The stream has been sent up to the end of a command, so an empty line is safe here.
                     if is_in_cluster {
-                        release_if_full(self.engine, number, self.send(b"\n")).await?;
+                        watch_write(self.engine, number, self.queue, self.send(b"\n")).await?;
                     }
                 }
             }
@@ -466,7 +471,7 @@ impl ReplicaSender<'_> {
         let mut unsent = &mut slices[..];
         let mut total = 0;
         while !unsent.is_empty() {
-            let write = release_if_full(self.engine, number, self.write.write_vectored(unsent));
+            let write = watch_write(self.engine, number, self.queue, self.write.write_vectored(unsent));
             let sending = tokio::time::timeout(self.timeout, write).await;
             let sent = sending.map_err(|_| ReplicaError::Stalled(self.timeout))?.map_err(ReplicaError::Write)?;
             if sent == 0 {
@@ -480,22 +485,24 @@ impl ReplicaSender<'_> {
     }
 }
 
-/// Runs a write to a replica's socket. If it has to wait, the replies to clients stop waiting for that replica.
-/// If it ends after that, the replica is alive.
-async fn release_if_full<T>(engine: &Engine, number: u64, write: impl Future<Output = T>) -> T {
+/// Runs a write to a replica's socket. If it has to wait, the replies to clients stop waiting for that replica, and
+/// whatever the replica takes meanwhile shows that it is alive.
+async fn watch_write<T>(engine: &Engine, number: u64, queue: SendQueue, write: impl Future<Output = T>) -> T {
     let mut write = pin!(write);
-    let mut was_full = false;
-    poll_fn(|cx| {
-        let written = write.as_mut().poll(cx);
-        if written.is_pending() {
-            was_full = true;
-            engine.replication.note_socket_full(number);
-        } else if was_full {
-            engine.replication.note_replica_progress(number);
+    if let Poll::Ready(written) = poll_fn(|cx| Poll::Ready(write.as_mut().poll(cx))).await {
+        return written;
+    }
+    engine.replication.note_socket_full(number);
+    let mut queued = queue.bytes();
+    loop {
+        let written = tokio::time::timeout(QUEUE_CHECK_EVERY, write.as_mut()).await;
+        if written.is_ok() || std::mem::replace(&mut queued, queue.bytes()) != queued {
+            engine.replication.note_replica_progress(number, Instant::now());
         }
-        written
-    })
-    .await
+        if let Ok(written) = written {
+            return written;
+        }
+    }
 }
 
 /// Waits so that the next writes are sent together. If they are urgent, only other tasks get a turn.

@@ -75,6 +75,35 @@ impl From<Stream> for Transport {
     }
 }
 
+/// Asks a socket how many written bytes its peer has not acknowledged. It is of use while the socket is open.
+#[derive(Clone, Copy)]
+pub struct SendQueue {
+    #[cfg(target_os = "linux")]
+    descriptor: i32,
+}
+
+impl SendQueue {
+    pub fn of(#[cfg_attr(not(target_os = "linux"), expect(unused_variables))] socket: &Transport) -> SendQueue {
+        SendQueue {
+            #[cfg(target_os = "linux")]
+            descriptor: socket.as_raw_fd(),
+        }
+    }
+
+    /// `None` if the system does not tell. See `SIOCOUTQ` in tcp(7).
+    pub fn bytes(self) -> Option<i32> {
+        #[cfg(target_os = "linux")]
+        {
+            let mut bytes: libc::c_int = 0;
+            // SAFETY: the call writes one integer.
+            let result = unsafe { libc::ioctl(self.descriptor, libc::TIOCOUTQ, &raw mut bytes) };
+            (result == 0).then_some(bytes)
+        }
+        #[cfg(not(target_os = "linux"))]
+        None
+    }
+}
+
 impl Transport {
     /// Performs the TLS handshake on a TCP connection from another node.
     ///

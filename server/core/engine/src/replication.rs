@@ -58,6 +58,7 @@ use readers::Outflow;
 pub use readers::{AwaitedInflow, Inflow, UnreadProbe};
 pub use replicas::{AttachedReplica, ReplicaDropped, ReplicaInfo, ReplicaPhase};
 use replicas::{ConnectedReplica, DepartedReplica};
+pub use slow_replicas::WriteDelay;
 use state_lock::StateLock;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::Ordering::Relaxed;
@@ -417,8 +418,8 @@ impl Replication {
         }
     }
 
-    /// Replication's periodic work, done once a second.
-    pub fn tick(&self, settings: &LiveSettings, barrier: &Barrier, store: &Store, seconds: u64) {
+    /// Replication's periodic work, done once a second. Returns how many replicas it has disconnected at their limits.
+    pub fn tick(&self, settings: &LiveSettings, barrier: &Barrier, store: &Store, seconds: u64) -> u64 {
         let mut state = self.state.lock();
         state.backlog_bytes = settings.repl_backlog_size().0;
         if state.replicas.is_empty() {
@@ -430,17 +431,18 @@ impl Replication {
                 drop(state);
                 self.drop_backlog(barrier, store);
             }
-            return;
+            return 0;
         }
         state.no_replicas_since = None;
         let (limits, is_primary) = (settings.client_output_buffer_limit().replica, state.upstream.is_none());
-        state.disconnect_slow_replicas(limits);
+        let disconnected = state.disconnect_slow_replicas(limits);
         self.update_slow_replicas(&mut state);
         drop(state);
         let period = settings.repl_ping_replica_period().as_secs().max(1);
         if is_primary && seconds.is_multiple_of(period) {
             self.append_without_db(&[b"PING"]);
         }
+        disconnected
     }
 
     /// Drops the backlog and starts a new history, which no replica can continue.

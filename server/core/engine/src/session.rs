@@ -16,7 +16,7 @@ use crate::blocking::ReadTiming;
 use crate::cache::ConnectionPermit;
 use crate::cluster::{AccessNeeded, ClusterView};
 use crate::forwarding::Forwarding;
-use crate::replication::{AcksNeeded, HeldReply, ReplicaHandshake, Replication, StreamMark, SyncRequest};
+use crate::replication::{AcksNeeded, HeldReply, ReplicaHandshake, Replication, StreamMark, SyncRequest, WriteDelay};
 use crate::transaction::{TransactionQueue, WatchedKey};
 pub use kind::{AfterInterruption, AtomicRun, ForwardedClients, SessionKind, WriteCause};
 use larder_config::Durability;
@@ -85,8 +85,8 @@ pub struct Session {
     pub read_timing: Option<ReadTiming>,
     /// Whether requests have arrived since a read on this replica last waited for the primary's stream.
     pub has_new_input: bool,
-    /// When the writes of this batch stop waiting for a slow replica, in `Clock::steady_ms`.
-    pub write_delay_end_ms: Option<u64>,
+    /// Set once a write has waited for a slow replica, until all received requests have run.
+    pub write_delay: Option<WriteDelay>,
     /// The options of `CLIENT TRACKING`, if it is on.
     pub tracking: Option<Box<TrackingOptions>>,
     /// `None` without subscriptions.
@@ -207,7 +207,7 @@ impl Session {
             polled_reads: None,
             read_timing: None,
             has_new_input: false,
-            write_delay_end_ms: None,
+            write_delay: None,
             tracking: None,
             subscriptions: None,
             cluster: ClusterAwareness::default(),

@@ -106,7 +106,7 @@ pub struct Stats {
     pub killed_for_output: AtomicU64,
     /// Connections that were closed because of `maxmemory-clients`.
     pub evicted_clients: AtomicU64,
-    /// Batches whose writes have waited for a slow replica.
+    /// Pipelines whose writes have waited for a slow replica.
     pub replica_write_delays: AtomicU64,
     pub killed_for_input: AtomicU64,
     /// Commands of the primary or of an append-only file that have not had their whole effect.

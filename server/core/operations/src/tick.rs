@@ -40,7 +40,8 @@ pub fn run(engine: &Engine, now_ms: u64, second: Option<u64>) {
         }
         saving::save_if_due(engine, now_ms);
         aof::rewrite_if_due(engine);
-        engine.replication.tick(&engine.settings, &engine.barrier, &engine.store, second);
+        let disconnected = engine.replication.tick(&engine.settings, &engine.barrier, &engine.store, second);
+        engine.stats.killed_for_output.fetch_add(disconnected, Relaxed);
     }
 }
 

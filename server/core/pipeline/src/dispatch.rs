@@ -210,9 +210,6 @@ impl Batch {
         pass: &mut BarrierPass<'_>,
     ) -> BatchEnd {
         let end = self.run_requests(held, buffer, engine, session, reply, pass);
-        if !matches!(end, BatchEnd::Wait { .. }) {
-            session.write_delay_end_ms = None;
-        }
         session.end_batch(&engine.replication, reply);
         end
     }

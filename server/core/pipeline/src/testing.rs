@@ -24,7 +24,7 @@ use larder_store::{Store, StoreOptions};
 use larder_wire::slot::Slot;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// A connection to a test node.
 pub struct TestClient {
@@ -255,10 +255,16 @@ impl TestClient {
 
     /// Attaches a replica that is alive and far behind, and adds its number.
     pub fn with_slow_replica(self) -> (TestClient, u64) {
+        /// The lag is checked when a block of the stream is full.
+        const BLOCK_FILLING_BYTES: usize = 20_000;
         self.configure("client-output-buffer-limit", "replica 4000 0 0");
         let (mut client, number) = self.attach_replica(false);
-        client.call(&[b"SET", b"unsent", &[b'x'; 3500]]);
-        client.node.replication.note_replica_progress(number);
+        client.call(&[b"SET", b"unsent", &[b'x'; 2500]]);
+        // Progress in the future keeps it alive for the whole test.
+        for seconds in [3600, 3601] {
+            client.node.replication.note_replica_progress(number, Instant::now() + Duration::from_secs(seconds));
+        }
+        client.call(&[b"SET", b"unsent", &[b'x'; BLOCK_FILLING_BYTES]]);
         (client, number)
     }
 

@@ -2,6 +2,7 @@
 
 use larder_tests::chain::{Resyncs, ServerKind, follow, settle};
 use larder_tests::digest::check_same_data;
+use larder_tests::load::requests;
 use larder_tests::{Node, wait_until};
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -73,9 +74,23 @@ fn a_slow_replica_stays_connected_and_gets_everything() {
 }
 
 #[test]
+fn a_pipeline_of_long_values_waits_once() {
+    let (mut primary, _replica) = slow_pair("10s");
+    write_until(&mut primary, "larder_replica_write_delays", |delays| delays > 0);
+    let before = primary.info_number("larder_replica_write_delays");
+    let value = "v".repeat(VALUE_BYTES / 3);
+    primary.send_raw(requests(100, |_| vec!["SET", "key", value.as_str()]));
+    for _ in 0..100 {
+        primary.expect("OK");
+    }
+    // A read that ends exactly with a request looks like the end of the pipeline.
+    assert!(primary.info_number("larder_replica_write_delays") - before <= 2);
+}
+
+#[test]
 fn without_a_delay_a_slow_replica_is_disconnected() {
     let (mut primary, _replica) = slow_pair("0");
-    write_until(&mut primary, "connected_slaves", |replicas| replicas == 0);
+    write_until(&mut primary, "client_output_buffer_limit_disconnections", |count| count == 1);
     assert_eq!(primary.info_number("larder_replica_write_delays"), 0);
 }
 

@@ -197,7 +197,7 @@ impl Replication {
         replica.acked_at = Instant::now();
         if offset > replica.acked {
             replica.acked = offset;
-            state.note_progress(number);
+            state.note_progress(number, Instant::now());
         }
         self.update_acked(&mut state);
         if state.failover.is_some() {

@@ -142,12 +142,15 @@ impl ReplicationState {
         AttachedReplica { number, id: self.history.id.clone(), offset: position }
     }
 
-    /// Disconnects replicas that exceed `client-output-buffer-limit`.
-    pub(super) fn disconnect_slow_replicas(&mut self, limit: OutputLimit) {
+    /// Disconnects replicas that exceed `client-output-buffer-limit`, unless writers wait for them with effect. Returns
+    /// their number.
+    pub(super) fn disconnect_slow_replicas(&mut self, limit: OutputLimit) -> u64 {
         let end = self.buffer.end();
+        let mut disconnected = 0;
         for replica in self.replicas.values_mut().filter(|replica| !replica.is_lost) {
             let behind = end.saturating_sub(replica.position);
-            let is_above = |bytes: u64| bytes > 0 && behind > bytes;
+            let is_spared = self.upstream.is_none() && replica.pace.is_under_control(behind, Instant::now());
+            let is_above = |bytes: u64| bytes > 0 && behind > bytes && !is_spared;
             if !is_above(limit.soft) {
                 replica.slow_since = None;
             } else {
@@ -163,8 +166,10 @@ impl ReplicationState {
                 );
                 replica.is_lost = true;
                 replica.info.client.kill();
+                disconnected += 1;
             }
         }
+        disconnected
     }
 
     /// The first offset to keep for nodes that have just disconnected.
@@ -268,7 +273,7 @@ impl Replication {
         let chunks = buffer.read_many(replica.position, bytes_min);
         let bytes = chunks.iter().map(|chunk| chunk.bytes().len() as u64).sum();
         replica.position += bytes;
-        replica.pace.note_sent(bytes, buffer.end() - replica.position, *lag_limits);
+        replica.pace.note_sent(bytes, *lag_limits);
         self.update_slow_replicas(&mut state);
         if chunks.is_empty() && sleeps {
             self.is_feed_asleep.store(true, Relaxed);

@@ -9,16 +9,45 @@ use std::time::{Duration, Instant};
 /// The shortest time between two warnings about a slow replica.
 const WARN_EVERY: Duration = Duration::from_secs(60);
 
+/// The most writes of a pipeline that share one wait.
+const WRITES_AFTER_WAIT: u32 = 128;
+
+/// The wait of a connection's pipeline for a slow replica.
+#[derive(Clone, Copy, Debug)]
+pub struct WriteDelay {
+    /// In `Clock::steady_ms`.
+    until_ms: u64,
+    writes_left: u32,
+}
+
+impl WriteDelay {
+    pub fn until(until_ms: u64) -> WriteDelay {
+        WriteDelay { until_ms, writes_left: WRITES_AFTER_WAIT }
+    }
+
+    /// Whether the next write needs a new wait.
+    pub fn is_used_up(&self) -> bool {
+        self.writes_left == 0
+    }
+
+    /// Whether a write may run now. If so, it is counted.
+    pub fn passes(&mut self, now_ms: u64) -> bool {
+        let is_over = now_ms >= self.until_ms;
+        self.writes_left = self.writes_left.saturating_sub(u32::from(is_over));
+        is_over
+    }
+}
+
 impl ReplicationState {
     /// Notes that a replica is alive. A tool that reads the stream sets no pace.
-    pub(super) fn note_progress(&mut self, number: u64) {
+    pub(super) fn note_progress(&mut self, number: u64, now: Instant) {
         let end = self.buffer.end();
         let Some(replica) = self.replicas.get_mut(&number).filter(|replica| !replica.info.never_acks) else { return };
         let kind = match replica.phase {
             ReplicaPhase::Online => ReplicaProgressKind::Stream,
             ReplicaPhase::Waiting | ReplicaPhase::Sending => ReplicaProgressKind::Snapshot,
         };
-        replica.pace.note_progress(kind, end.saturating_sub(replica.position), self.lag_limits, Instant::now());
+        replica.pace.note_progress(kind, end.saturating_sub(replica.position), self.lag_limits, now);
     }
 }
 
@@ -30,9 +59,9 @@ impl Replication {
     }
 
     /// Notes that a replica has taken a part of its snapshot, or has made room in its full socket.
-    pub fn note_replica_progress(&self, number: u64) {
+    pub fn note_replica_progress(&self, number: u64, now: Instant) {
         let mut state = self.state.lock();
-        state.note_progress(number);
+        state.note_progress(number, now);
         self.update_slow_replicas(&mut state);
     }
 

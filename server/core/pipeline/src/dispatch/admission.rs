@@ -15,6 +15,7 @@ use larder_engine::cluster::{CachedView, KeySlots, SlotAccess};
 use larder_engine::command_info::CommandInfo;
 use larder_engine::context::{Done, Wait};
 use larder_engine::key_args::key_args;
+use larder_engine::replication::WriteDelay;
 use larder_engine::row::{Flags, LockScope};
 use larder_engine::saving::DiskProblem;
 use larder_engine::session::{Pending, Session, SessionKind};
@@ -293,17 +294,19 @@ impl Call<'_> {
     fn wait_for_slow_replica(&self, info: &CommandInfo, flags: Flags, session: &mut Session) -> CommandRoute {
         let engine = self.engine;
         let is_queued = session.queue.is_some() && info.row.scope != LockScope::Transaction;
-        let may_write = flags.intersects(Flags::WRITE | Flags::MAY_REPLICATE);
+        let may_write =
+            flags.intersects(Flags::WRITE | Flags::MAY_REPLICATE) && !info.row.flags.contains(Flags::READONLY);
         let Some(delay_max) = engine.settings.repl_write_delay_max() else { return CommandRoute::Local };
         if !may_write || is_queued || !session.pending.is_none() {
             return CommandRoute::Local;
         }
         let now_ms = engine.clock.steady_ms();
-        let until_ms = *session.write_delay_end_ms.get_or_insert_with(|| {
+        session.write_delay.take_if(|delay| delay.is_used_up());
+        let delay = session.write_delay.get_or_insert_with(|| {
             engine.stats.replica_write_delays.fetch_add(1, Relaxed);
-            now_ms + delay_max.as_millis() as u64
+            WriteDelay::until(now_ms + delay_max.as_millis() as u64)
         });
-        if now_ms < until_ms { self.push_back() } else { CommandRoute::Local }
+        if delay.passes(now_ms) { CommandRoute::Local } else { self.push_back() }
     }
 
     fn retry_soon(&self) -> CommandRoute {

@@ -16,7 +16,7 @@ fn only_commands_that_may_add_to_the_stream_wait() {
     for line in ["SET a 1", "DEL a", "EVAL return 0", "PUBLISH news x", "FLUSHALL"] {
         assert!(waits(&mut primary.connect(), line), "{line}");
     }
-    for line in ["GET a", "PING", "EVAL_RO return 0", "INFO", "CONFIG SET timeout 0"] {
+    for line in ["GET a", "PFCOUNT a", "PING", "EVAL_RO return 0", "INFO", "CONFIG SET timeout 0"] {
         assert!(!waits(&mut primary.connect(), line), "{line}");
     }
     for (queued, is_write) in [("SET a 1", true), ("GET a", false)] {
@@ -30,10 +30,10 @@ fn only_commands_that_may_add_to_the_stream_wait() {
 #[test]
 fn the_writes_of_a_pipeline_share_one_wait() {
     let (mut client, _) = TestClient::stopped_at(START_MS).with_slow_replica();
-    let pipeline = ["SET a 1", "INCR a", "GET a"];
-    for (after_ms, replies) in [(0, ""), (99, ""), (100, "+OK\r\n:2\r\n$1\r\n2\r\n"), (101, "")] {
+    for (after_ms, passed) in [(0, 0), (99, 0), (100, 128), (199, 0), (200, 128)] {
         client.clock.stop_at(START_MS + after_ms);
-        assert_eq!(client.call_all(&pipeline), replies.as_bytes(), "after {after_ms} ms");
+        let replies = client.call_all(&["SET a 1"; 100]).len() + client.call_all(&["SET a 1"; 100]).len();
+        assert_eq!(replies / "+OK\r\n".len(), passed, "after {after_ms} ms");
     }
 }
 
