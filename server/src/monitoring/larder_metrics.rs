@@ -71,6 +71,7 @@ const RULE_METRICS: &[RuleMetric] = &[
 
 pub fn write(engine: &Engine, fields: &InfoFields, names: KeyNames, out: &mut Exposition) {
     node(engine, fields, out);
+    info_numbers(fields, out);
     certificates(engine, out);
     rules(engine, out);
     if names == KeyNames::Shown {
@@ -113,6 +114,10 @@ fn node(engine: &Engine, fields: &InfoFields, out: &mut Exposition) {
     ] {
         out.single(name, Counter, help, value);
     }
+}
+
+/// The metrics that repeat a field of `INFO`.
+fn info_numbers(fields: &InfoFields, out: &mut Exposition) {
     for (field, name, kind, help) in [
         ("larder_workers", "larder_workers", Gauge, "Threads that serve clients."),
         ("larder_lost_writes_total", "larder_lost_writes_total", Counter, "Writes that a former primary discarded."),

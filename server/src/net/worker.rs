@@ -289,18 +289,7 @@ async fn background_tasks(worker: Rc<Worker>) {
             has_work = true;
             yield_to_connections().await;
         }
-        let began = Instant::now();
-        for _ in 0..EVICT_SLICES {
-            if engine.barrier.is_busy()
-                || began.elapsed() >= TICK
-                || !maintenance::run(engine, worker.number, |moment| {
-                    engine.store.is_over() && room::make(engine, moment, EVICT_KEYS) != Room::Lacking
-                })
-            {
-                break;
-            }
-            yield_to_connections().await;
-        }
+        make_room(&worker).await;
         worker.free_ended_tasks();
         if second.is_some() {
             runner::free_dropped_scripts(engine, worker.number);
@@ -308,6 +297,23 @@ async fn background_tasks(worker: Rc<Worker>) {
         freed.purge_if_due(engine.store.used_bytes());
         has_work |= survey.is_due(&engine.usage_survey) || engine.store.is_over() || engine.barrier.is_busy();
         wait_for_tick(&worker, tick_began, has_work).await;
+    }
+}
+
+/// Makes room while the store exceeds its limit, for a tick at most.
+async fn make_room(worker: &Worker) {
+    let engine = &worker.engine;
+    let began = Instant::now();
+    for _ in 0..EVICT_SLICES {
+        if engine.barrier.is_busy()
+            || began.elapsed() >= TICK
+            || !maintenance::run(engine, worker.number, |moment| {
+                engine.store.is_over() && room::make(engine, moment, EVICT_KEYS) != Room::Lacking
+            })
+        {
+            break;
+        }
+        yield_to_connections().await;
     }
 }
 
