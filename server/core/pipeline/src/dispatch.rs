@@ -18,7 +18,7 @@ use larder_engine::cluster::{CachedView, KeySlots, SlotAccess};
 use larder_engine::command_info::CommandInfo;
 use larder_engine::context::{Ctx, Done, Outcome, Wait};
 use larder_engine::row::{Flags, LockScope};
-use larder_engine::session::{Pending, ReplyMode, Session, SessionKind};
+use larder_engine::session::{AtomicRun, Pending, ReplyMode, Session, SessionKind};
 use larder_engine::{Engine, key_watchers};
 use larder_operations::room;
 use larder_operations::{blocked_commands, soft_expiry, tracking, writes};
@@ -27,7 +27,8 @@ use larder_request::reply::Reply;
 use larder_request::words::{Args, HashedKeys, RequestWords, Span};
 use larder_store::hash::KeyPlace;
 use larder_store::{
-    AccessContext, ExpiryMode, LockWaitAborted, LockedKeys, PrefetchProgress, PrefetchWindow, StripeSet, event_sampler,
+    AccessContext, ExpiryMode, LockWaitAborted, LockedKeys, PinOwner, PrefetchProgress, PrefetchWindow, StripeSet,
+    event_sampler,
 };
 use larder_wire::slot;
 pub use requests::RequestRange;
@@ -610,6 +611,9 @@ impl Call<'_> {
         if session.tracking.is_some() {
             self.track_reads(info, &mut keys, session);
         }
+        if let Some(run) = &mut session.atomic {
+            self.pin_keys(info, &mut keys, run);
+        }
         // For commands with key specs this range is empty, since only the handler knows which word is which key.
         let placed = HashedKeys { range: info.lock_keys, places: self.places };
         let mut args = Args::new(self.words, info.depth, placed, &self.engine.store);
@@ -633,6 +637,19 @@ impl Call<'_> {
             tracking.caching = None;
         }
         outcome
+    }
+
+    /// Keeps the keys of a command from eviction, for the rest of its transaction or script.
+    fn pin_keys(&self, info: &CommandInfo, keys: &mut LockedKeys<'_>, run: &mut AtomicRun) {
+        let reads_keyspace = self.places.is_empty() && info.row.flags.contains(Flags::READONLY);
+        if reads_keyspace || info.row.scope.locks_all_keys(self.words) {
+            run.pin_owner = PinOwner::OF_ALL_KEYS;
+        }
+        for place in self.places {
+            if keys.holds(place.stripe()) {
+                keys.pin(*place);
+            }
+        }
     }
 
     /// Tracks the keys that a command reads, for client-side caching. This happens before the read and under the same
@@ -670,7 +687,8 @@ impl Call<'_> {
     #[inline]
     pub fn context_for(&self, info: &CommandInfo, session: &Session) -> AccessContext {
         let quiet = session.client.no_touch.load(Relaxed) && !info.row.flags.contains(Flags::ALWAYS_TOUCHES);
-        AccessContext { no_touch: quiet | self.context.no_touch, ..self.context }
+        let pin_owner = session.atomic.as_ref().map_or(PinOwner::NONE, |run| run.pin_owner);
+        AccessContext { no_touch: quiet | self.context.no_touch, pin_owner, ..self.context }
     }
 
     /// Locks the stripes of a command that has changed nothing yet. Returns `None` if a long script holds them.

@@ -21,13 +21,13 @@ use larder_engine::peer_reply::encode_request;
 use larder_engine::replication::TransactionRecorder;
 use larder_engine::row::{CommandGroup, Flags, LockScope};
 use larder_engine::session::{AtomicRun, Session};
-use larder_engine::transaction::{QueuedCommand, TransactionQueue};
+use larder_engine::transaction::{QueuedCommand, TransactionQueue, WatchedKey};
 use larder_operations::transactions::reset;
 use larder_request::error_reply::{BUSY, ErrorReply};
 use larder_request::reply::Reply;
 use larder_script::static_analysis::ScriptAccess;
-use larder_store::StripeSet;
 use larder_store::hash::KeyPlace;
+use larder_store::{AccessContext, LockedKeys, PinOwner, StripeSet};
 use std::cell::RefCell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -148,11 +148,13 @@ pub fn exec(
         call.show_to_monitors(info, session);
         Err(ErrorReply::text("EXECABORT Transaction discarded because of previous errors."))
     } else {
-        let run = TransactionRun { call, queue: &queue, function_changes: RefCell::default() };
         let output_offset = reply.out.len();
         let is_conditional = !session.watched.is_empty();
         let is_read_only = !is_conditional && !queue.flags().contains(Flags::WRITE);
-        let atomic = AtomicRun { is_read_only, is_conditional, ..AtomicRun::default() };
+        let pin_owner = PinOwner::for_new_run();
+        let atomic = AtomicRun { is_read_only, is_conditional, pin_owner, ..AtomicRun::default() };
+        let call = &Call { context: AccessContext { pin_owner, ..call.context }, ..*call };
+        let run = TransactionRun { call, queue: &queue, function_changes: RefCell::default() };
         let ran = catch_panic("exec", || match run.needs_barrier() {
             true => {
                 let done = pass.run_exclusive(|| match call.admit_again(info, Some(&queue), session) {
@@ -346,21 +348,27 @@ impl TransactionRun<'_> {
     fn has_expired_key_unlocked(&self, session: &Session) -> bool {
         let engine = self.call.engine;
         session.watched.iter().any(|watched| {
-            let key = engine.store.key(&watched.key);
-            let keys = engine.store.lock_one(watched.stripe, watched.db, self.call.context);
-            watched.existed && keys.entry(key).is_none()
+            let mut keys = engine.store.lock_one(watched.stripe, watched.db, self.call.context);
+            !pin_if_unexpired(&mut keys, engine, watched)
         })
     }
 }
 
 /// Whether a watched key has expired since `WATCH`.
-fn has_expired_key(keys: &mut larder_store::LockedKeys<'_>, engine: &Engine, session: &Session) -> bool {
+fn has_expired_key(keys: &mut LockedKeys<'_>, engine: &Engine, session: &Session) -> bool {
     let gone = session.watched.iter().any(|watched| {
         keys.select_db(watched.db);
-        watched.existed && keys.entry(engine.store.key(&watched.key)).is_none()
+        !pin_if_unexpired(keys, engine, watched)
     });
     keys.select_db(session.db);
     gone
+}
+
+/// Keeps a watched key from eviction, since the client has seen it. Returns `false` if it has expired since `WATCH`.
+fn pin_if_unexpired(keys: &mut LockedKeys<'_>, engine: &Engine, watched: &WatchedKey) -> bool {
+    let key = engine.store.key(&watched.key);
+    keys.pin(key.place);
+    !watched.existed || keys.entry(key).is_some()
 }
 
 #[cfg(test)]

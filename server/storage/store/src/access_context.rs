@@ -1,6 +1,7 @@
 //! The time, the client and the policies that apply to a batch of commands.
 
 use super::header::CLOCK_STEP_MS;
+use super::pinned_keys::PinOwner;
 use super::policy::Eviction;
 
 /// The time, the client and the policies that apply while a batch of commands runs.
@@ -21,6 +22,8 @@ pub struct AccessContext {
     pub expiry_mode: ExpiryMode,
     /// Whether scans visit negative entries, so that a client can delete them by pattern.
     pub lists_negatives: bool,
+    /// The transaction or script that the commands belong to.
+    pub pin_owner: PinOwner,
 }
 
 /// How expired keys are treated. It depends on the node's role and on the origin of the commands.

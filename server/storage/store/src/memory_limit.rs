@@ -18,6 +18,7 @@ use super::lock::LockedStripes;
 use super::locked_keys::LockedKeys;
 use super::pages::SEGMENT_BYTES;
 use super::pieces::{PIECE_UNITS, PIECES_MAX};
+use super::pinned_keys::PinOwner;
 use super::policy::lfu::random;
 use super::policy::{Eviction, PolicyFamily};
 use super::record::{self, PlacedValue};
@@ -45,6 +46,10 @@ const CHECKED_PART: u64 = 16;
 /// While compression has the turn, one command may exceed the limit by this part, as 1/n, before it evicts. A store
 /// that is as far below its limit has room again.
 const OVERDRAFT_PART: u64 = 8;
+
+/// A transaction or script keeps its keys until it has taken the store beyond the overdraft, and at least this far beyond its
+/// limit. Then it evicts them too, as the process may otherwise run out of memory.
+const PINNED_EXCESS_MIN: u64 = 16 << 20;
 
 /// The most evictions in one call, which bounds the caller's delay.
 const EVICTIONS_MAX: usize = 4096;
@@ -227,6 +232,15 @@ impl MemoryLimit {
 
     fn is_within_overdraft(&self, more: usize) -> bool {
         self.excess(more) <= self.excess_min.load(Relaxed) + self.memory_max() / OVERDRAFT_PART
+    }
+
+    /// The context for an eviction, which heeds pins only while the store can afford it.
+    #[inline]
+    fn limit_pins(&self, context: AccessContext) -> AccessContext {
+        if context.pin_owner == PinOwner::NONE || self.excess(0) <= PINNED_EXCESS_MIN || self.is_within_overdraft(0) {
+            return context;
+        }
+        AccessContext { pin_owner: PinOwner::NONE, ..context }
     }
 
     /// Measures the resident memory. `None` before the first tick.
@@ -484,8 +498,10 @@ impl Store {
 
     /// Evicts one record from a locked stripe or from a better candidate.
     fn evict_one(&self, held: &mut LockedStripes<'_>, number: usize, context: AccessContext) -> bool {
+        let context = self.memory_limit.limit_pins(context);
         match context.eviction.family() {
             _ if context.eviction == Eviction::NoEviction || !context.is_authoritative() => false,
+            _ if context.pin_owner == PinOwner::OF_ALL_KEYS => false,
             PolicyFamily::Larder => self.evict_by_age(held, number, context),
             PolicyFamily::Lru | PolicyFamily::Lfu => self.evict_worst(held, number, context),
         }
@@ -576,7 +592,7 @@ impl Store {
             self.evict_sample(stripe, number, found);
             return true;
         }
-        let evicted = stripe.evict_lowest(self.memory_limit.single_use_weight()).is_some();
+        let evicted = stripe.evict_lowest(self.memory_limit.single_use_weight(), context.pin_owner).is_some();
         let age = if stripe.queues.has_candidates() { stripe.queues.age() } else { f64::INFINITY };
         self.memory_limit.set_age(number, age);
         self.update_accounting(stripe);

@@ -271,6 +271,7 @@ mod tests {
             sample_weight: 0,
             expiry_mode: ExpiryMode::Authoritative,
             lists_negatives: false,
+            pin_owner: Default::default(),
         }
     }
 

@@ -61,7 +61,8 @@ pub(super) fn worst_of<const N: usize>(
             let Some(stripe) = stripes[index] else { continue };
             for &found in &blocks[..*len] {
                 let entry = stripe.entry(found);
-                if (entry.expiry().is_some() || !context.eviction.volatile_only()) && !stripe.is_protected(found) {
+                let is_spared = stripe.is_protected(found) || stripe.is_pinned(found, context.pin_owner);
+                if (entry.expiry().is_some() || !context.eviction.volatile_only()) && !is_spared {
                     missing[index] = missing[index].saturating_sub(1);
                     let rank = rank(entry, context);
                     if worst.is_none_or(|(most, ..)| rank > most) {

@@ -13,6 +13,7 @@ use super::long_string::LongString;
 use super::memory_limit::MemoryLimit;
 use super::open_misses::{MissRule, OpenLoad};
 use super::pages::{self, Pool};
+use super::pinned_keys::PinOwner;
 use super::policy::Eviction;
 use super::policy::lfu::random;
 use super::prefetch_hints::PrefetchHints;
@@ -245,6 +246,7 @@ impl Store {
             sample_weight: 0,
             expiry_mode: if self.is_replica() { ExpiryMode::ReplicaRead } else { ExpiryMode::Authoritative },
             lists_negatives: false,
+            pin_owner: PinOwner::NONE,
         }
     }
 

@@ -18,6 +18,7 @@ use super::long_string::LongString;
 use super::open_misses::{MissReader, OpenMisses};
 use super::pages::Pool;
 use super::pieces;
+use super::pinned_keys::PinnedKeys;
 use super::policy::{PolicyFamily, lfu, lru, steps_since};
 use super::record::{self, ValueRef};
 use super::table::{self, SlotTable, TablePosition};
@@ -151,6 +152,7 @@ pub struct Stripe {
     miss_watch: MissWatch,
     pub(super) open_misses: OpenMisses,
     pub(super) marks: Option<Arc<ChangeMarks>>,
+    pub(super) pinned: PinnedKeys,
     eviction_hints: EvictionHints,
 }
 
@@ -313,6 +315,7 @@ impl Stripe {
             miss_watch: MissWatch::default(),
             open_misses: OpenMisses::default(),
             marks: None,
+            pinned: PinnedKeys::default(),
             eviction_hints: EvictionHints::default(),
             load_times,
             hits_taken: 0,

@@ -6,6 +6,7 @@
 
 use super::hash::STRIPES;
 use super::lock::LockedStripes;
+use super::pinned_keys::PinOwner;
 use super::policy::lfu::random;
 use super::store::Store;
 use super::stripe::{AccessContext, Stripe};
@@ -310,7 +311,8 @@ impl Store {
             while quota.is_over() && left > 0 && self.evict_of(held, own, &tenants, number, context) {
                 left -= 1;
             }
-            if left == 0 && context.is_authoritative() {
+            let has_spared_keys = context.pin_owner != PinOwner::NONE && quota.is_over();
+            if (left == 0 || has_spared_keys) && context.is_authoritative() {
                 held.stripe_mut(own).mark_over_quota(number);
             }
         }

@@ -1,5 +1,7 @@
 //! Who sends the commands of a session, and what they run inside of.
 
+use larder_store::PinOwner;
+
 /// Who sends the commands of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SessionKind {
@@ -138,4 +140,6 @@ pub struct AtomicRun {
     pub is_conditional: bool,
     /// What its commands have spent of the work that they share.
     pub work_spent: usize,
+    /// Keeps the keys that it has used from eviction.
+    pub pin_owner: PinOwner,
 }

@@ -24,7 +24,7 @@ use larder_request::error_reply::ErrorReply;
 use larder_request::words::{RequestWords, Span};
 use larder_script::static_analysis::ScriptAccess;
 use larder_script::{CallPermission, Script, ScriptHost};
-use larder_store::{LockedKeys, StripeSet};
+use larder_store::{LockedKeys, PinOwner, StripeSet};
 use std::borrow::Cow;
 use std::cell::Cell;
 use std::sync::atomic::Ordering::Relaxed;
@@ -134,6 +134,7 @@ impl<'a, 'k> ScriptContext<'a, 'k> {
             holds_barrier,
             has_lease: start.has_lease,
             is_abortable: !session.in_transaction() && !session.is_primary(),
+            pin_owner: session.atomic.map_or_else(PinOwner::for_new_run, |transaction| transaction.pin_owner),
             ..session.atomic.unwrap_or_default()
         });
         engine.scripts.begin(session.worker, call.context.now_ms, kind_of(script));
@@ -172,8 +173,8 @@ impl<'a, 'k> ScriptContext<'a, 'k> {
         if session.db != before.0 {
             session.select(before.0);
         }
-        let work_spent = session.atomic.map_or(0, |run| run.work_spent);
-        session.atomic = before.1.map(|transaction| AtomicRun { work_spent, ..transaction });
+        let AtomicRun { work_spent, pin_owner, .. } = session.atomic.unwrap_or_default();
+        session.atomic = before.1.map(|transaction| AtomicRun { work_spent, pin_owner, ..transaction });
         buffers.words.shrink_to(KEPT_MAX);
         buffers.reply.out.shrink_to(KEPT_MAX);
         (missing_access, buffers)

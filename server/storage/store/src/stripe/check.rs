@@ -133,7 +133,7 @@ impl Stripe {
     /// Evicts all keys that the queues lead to. Returns the number of remaining keys, which no eviction would ever
     /// reach.
     pub fn drain_by_queues(&mut self) -> usize {
-        while self.evict_lowest(0.5).is_some() {}
+        while self.evict_lowest(0.5, Default::default()).is_some() {}
         self.all_keys()
     }
 }

@@ -3,12 +3,16 @@
 use super::super::evict::load_cost::LoadCost;
 use super::super::evict::{self, QueueEntry, QueuePosition, QueuedRecord, RecordHash};
 use super::super::header::PolicyBits;
+use super::super::pinned_keys::PinOwner;
 use super::super::policy::{PolicyFamily, lfu, lru};
 use super::super::{record, table};
 use super::*;
 
 /// The most protected records that are parked in place of one eviction, which takes some microseconds.
 const SPARED_MAX: usize = 256;
+
+/// The most pinned records that one eviction passes over. The same record may come up each time.
+const PINNED_MAX: usize = 4;
 
 impl Stripe {
     /// Records an access in the header. Most accesses leave it unchanged.
@@ -208,8 +212,9 @@ impl Stripe {
     }
 
     /// Evicts the least valuable record, or parks some protected ones. `None` if there is none to evict.
-    pub(crate) fn evict_lowest(&mut self, first: f32) -> Option<()> {
+    pub(crate) fn evict_lowest(&mut self, first: f32, pin_owner: PinOwner) -> Option<()> {
         let mut spared = 0;
+        let mut pinned = 0;
         loop {
             let Stripe { queues, dbs, arena, hasher, split, .. } = self;
             let mut doubtful = Vec::new();
@@ -227,6 +232,13 @@ impl Stripe {
                     spared += 1;
                     if spared == SPARED_MAX {
                         return Some(());
+                    }
+                }
+                evict::EvictionDecision::Evict if self.is_pinned(found, pin_owner) => {
+                    self.push_again(place, found, lowest.record.size, lowest.record.uses);
+                    pinned += 1;
+                    if pinned == PINNED_MAX {
+                        return None;
                     }
                 }
                 evict::EvictionDecision::Evict => {

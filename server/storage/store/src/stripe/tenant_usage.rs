@@ -282,7 +282,8 @@ impl Stripe {
             let Element::Int(id) = members.key(members.random(&mut lfu::random)?) else { return None };
             let found = self.member(id as u64)?;
             let entry = self.entry(found);
-            (!self.is_protected(found)).then(|| (entry.tenant_rank(context), found))
+            let is_spared = self.is_protected(found) || self.is_pinned(found, context.pin_owner);
+            (!is_spared).then(|| (entry.tenant_rank(context), found))
         };
         // With two members, both samples may hit the same key. With more, that is rare.
         (0..samples.min(2 * members.len() as u32)).filter_map(draw).max_by_key(|(rank, _)| *rank)
