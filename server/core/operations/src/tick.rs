@@ -17,7 +17,7 @@ pub fn run(engine: &Engine, now_ms: u64, second: Option<u64>) {
     ticks::calibrate();
     let used_bytes = engine.with_startup_bytes(engine.store.used_bytes());
     engine.stats.memory_peak.fetch_max(used_bytes, Relaxed);
-    engine.store.watch_resident(process::anonymous_bytes);
+    engine.store.watch_resident(process::anonymous_bytes, engine.loading.is_on());
     compression::wake_if_needed(engine, second.is_some());
     room::log_evicted_queue(engine);
     crate::client_eviction::evict_clients(engine);

@@ -334,9 +334,10 @@ impl LockedKeys<'_> {
 
 impl Store {
     /// Keeps the resident memory near the limit. Called at every tick. `resident_bytes` measures that memory; the store
-    /// keeps the function, and also calls it when it has grown.
-    pub fn watch_resident(&self, resident_bytes: fn() -> u64) {
+    /// keeps the function, and also calls it when it has grown. `is_loading` says whether a file or snapshot is being loaded.
+    pub fn watch_resident(&self, resident_bytes: fn() -> u64, is_loading: bool) {
         let memory_limit = &self.memory_limit;
+        memory_limit.resident.set_loading(is_loading);
         let is_first = memory_limit.resident_bytes.set(resident_bytes).is_ok();
         if is_first || self.memory_max() > 0 || memory_limit.overhead_reserve() > 0 {
             memory_limit.watch_resident(SampleCause::Tick);

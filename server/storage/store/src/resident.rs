@@ -5,7 +5,7 @@
 //! clients have buffers. It is measured at each tick and after each small growth of the store. The remedies are:
 //!
 //! 1. The **reserve** lowers the effective limit. Only growth of the store raises it, so the buffer of a request that
-//!    stores nothing evicts nothing.
+//!    stores nothing evicts nothing. Nor does a load raise it: the loader's buffers are gone by the time that keys may be evicted.
 //! 2. Eviction does not free a page that has survivors. So when the overhead has risen, a **round** of
 //!    [defragmentation](super::defragmenter) begins. The overhead that remains after it is *settled*, and starts no
 //!    further round. While it needs a reserve, another round follows once the store has been rewritten.
@@ -88,6 +88,7 @@ pub(super) enum SampleCause {
 pub(super) struct ResidentWatch {
     reserve: AtomicU64,
     is_delaying: AtomicBool,
+    is_loading: AtomicBool,
     /// The number of rounds that have begun.
     round: AtomicU64,
     state: Mutex<OverheadState>,
@@ -150,6 +151,10 @@ impl ResidentWatch {
         self.state.lock().round.is_some()
     }
 
+    pub fn set_loading(&self, is_loading: bool) {
+        self.is_loading.store(is_loading, Relaxed);
+    }
+
     /// Adjusts the reserve to a sample.
     pub fn update_reserve(&self, sample: MemorySample, cause: SampleCause) {
         let mut state = self.state.lock();
@@ -157,6 +162,7 @@ impl ResidentWatch {
         let needed = sample.reserve_for(overhead);
         let old = self.reserve().min(sample.reserve_max());
         let next = match cause {
+            SampleCause::Growth if self.is_loading.load(Relaxed) => old,
             SampleCause::Growth => {
                 if needed > 0 {
                     state.settled = state.settled.saturating_sub(sample.margin() / MEASUREMENTS_IN_LIMIT);
