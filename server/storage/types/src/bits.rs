@@ -52,7 +52,17 @@ pub fn count<'a>(parts: impl IntoIterator<Item = &'a [u8]>, length: usize, span:
     if span.is_backwards() {
         return 0;
     }
-    overlapping_parts(parts, span.bits(length)).map(|(_, bytes, bits)| count_in(bytes, &bits)).sum()
+    let wanted = span.bits(length);
+    vectors::widest(
+        #[inline(always)]
+        || {
+            let mut ones = 0;
+            for (_, bytes, bits) in overlapping_parts(parts, wanted) {
+                ones += count_in(bytes, &bits);
+            }
+            ones
+        },
+    )
 }
 
 /// The first bit in a range that equals `bit`, counted from the start of the string.
@@ -92,15 +102,12 @@ fn overlapping_parts<'a>(
 }
 
 /// The number of 1 bits in a range that is not empty.
+#[inline(always)]
 fn count_in(bytes: &[u8], bits: &Range<u64>) -> u64 {
     let (first, last) = (bits.start as usize / 8, (bits.end - 1) as usize / 8);
     let before = bytes[first] & !after_start(bits.start);
     let after = bytes[last] & !before_end(bits.end);
-    vectors::widest(
-        #[inline(always)]
-        || count_ones(&bytes[first..=last]),
-    ) - u64::from(before.count_ones())
-        - u64::from(after.count_ones())
+    count_ones(&bytes[first..=last]) - u64::from(before.count_ones()) - u64::from(after.count_ones())
 }
 
 /// The first bit that equals `bit` in a range that is not empty.
