@@ -3,7 +3,7 @@
 use larder_client::resp::Reply;
 use larder_tests::load::{peak_bytes, requests, resident_bytes};
 use larder_tests::memcached::MemcachedClient;
-use larder_tests::{Node, TestClient, free_address, wait_until};
+use larder_tests::{Launch, Node, TestClient, free_address, wait_until};
 use std::time::{Duration, Instant};
 
 const LIMIT: usize = 64 << 20;
@@ -165,4 +165,28 @@ fn the_buffer_of_a_refused_value_evicts_nothing() {
     assert_eq!(String::from_utf8_lossy(&refused), "SERVER_ERROR object too large for cache\r\n");
     // The last writes may still have been evicting.
     assert!(node.int("DBSIZE") > kept - kept / 50);
+}
+
+#[test]
+fn a_full_node_keeps_its_keys_through_a_restart() {
+    if Node::larder().is_none() {
+        return;
+    }
+    let launch = Launch::new();
+    let folder = launch.folder().to_str().unwrap();
+    let flags = [("--dir", folder), ("--maxmemory", "16mb"), ("--compress-values", "no")];
+    let mut node = Node::start_with(&flags);
+    let keys: Vec<String> = (0..80_000).map(|number| format!("key:{number}")).collect();
+    for batch in keys.chunks(200) {
+        run_for_keys(&mut node, "SET KEY VALUE EX 9000", batch, &"v".repeat(300));
+    }
+    assert!(node.info_number("evicted_keys") > 0);
+    node.check("SAVE", "OK");
+    let saved = node.int("DBSIZE");
+    drop(node);
+    let mut node = Node::start_with(&flags);
+    wait_until("the snapshot is loaded", || node.info_number("loading") == 0);
+    assert_eq!(node.info_number("larder_memory_held_back_bytes"), 0);
+    let kept = node.int("DBSIZE");
+    assert!(kept >= saved - saved / 100, "{kept} of {saved}");
 }
