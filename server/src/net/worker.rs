@@ -15,7 +15,7 @@ use larder_engine::Engine;
 use larder_engine::cache::reset_sampling;
 use larder_engine::usage_survey::SurveyPart;
 use larder_operations::room::{self, Room};
-use larder_operations::{tick, tracking_broadcast};
+use larder_operations::{aof, tick, tracking_broadcast};
 use larder_pipeline::{delayed_flush, maintenance};
 use larder_store::{Defragmenter, StripeSet, event_sampler, wheel};
 use load_board::{Balancer, LoadBoard};
@@ -168,7 +168,7 @@ async fn request_aof_writes(worker: Rc<Worker>) {
         // One round sends the replies that the last write has released, and the next runs the requests that follow them.
         yield_to_connections().await;
         yield_to_connections().await;
-        worker.engine.replication.request_aof_write();
+        aof::request_write(&worker.engine);
     }
 }
 

@@ -108,7 +108,7 @@ pub struct Replication {
     aof_synced: AtomicU64,
     /// Connections whose replies wait for the append-only file, by client id, and what each needs.
     disk_waiters: Mutex<HashMap<u64, (DiskWait, Arc<Client>), ProcessHasher>>,
-    /// Whether the next write to the file waits for [`Replication::request_aof_write`].
+    /// Whether the next write to the file waits for a worker's request.
     is_aof_write_deferred: AtomicBool,
     /// The thread that writes the append-only file.
     aof_thread: Mutex<Option<Thread>>,

@@ -23,7 +23,7 @@ use std::fs::OpenOptions;
 use std::io::{ErrorKind, Write};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-pub use writer::write_at_once;
+pub use writer::{request_write, write_at_once};
 
 /// How often to try again after the disk has refused data.
 const RETRY: Duration = Duration::from_secs(1);

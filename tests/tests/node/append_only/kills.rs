@@ -66,11 +66,16 @@ fn list(number: usize) -> String {
 #[test]
 fn a_killed_node_loses_no_acknowledged_write() {
     for policy in ["always", "everysec", "no"] {
-        kill_while_clients_write(policy);
+        kill_while_clients_write(policy, "2");
     }
 }
 
-fn kill_while_clients_write(policy: &str) {
+#[test]
+fn a_killed_node_whose_only_worker_syncs_loses_no_acknowledged_write() {
+    kill_while_clients_write("always", "1");
+}
+
+fn kill_while_clients_write(policy: &str, workers: &str) {
     let launch = Launch::new();
     let mut random = Random::new(seed());
     // Small files are rewritten often, so that some kills hit a rewrite.
@@ -78,7 +83,7 @@ fn kill_while_clients_write(policy: &str) {
         ("--appendonly", "yes"),
         ("--appendfsync", policy),
         ("--auto-aof-rewrite-min-size", "8kb"),
-        ("--workers", "2"),
+        ("--workers", workers),
     ];
     let mut known = [AppendProgress::default(); WRITERS];
     let mut node = start_in(launch.folder(), &flags);
@@ -140,12 +145,23 @@ fn a_synced_write_gets_its_reply_if_the_client_has_stopped_sending_behind_a_bloc
 #[test]
 #[cfg_attr(missing = "namespaces", ignore = "needs namespaces")]
 fn a_full_disk_refuses_writes_and_loses_none() {
+    fill_the_disk("2");
+}
+
+#[test]
+#[cfg_attr(missing = "namespaces", ignore = "needs namespaces")]
+fn a_full_disk_loses_no_write_that_the_only_worker_syncs() {
+    fill_the_disk("1");
+}
+
+fn fill_the_disk(workers: &str) {
     with_small_disks(|| {
         let place = Launch::new();
         let folder = place.folder().join("disk");
         let disk = SmallDisk::mount(&folder, 1024);
         let path = folder.to_str().expect("temporary folders have plain names");
-        let flags = [&ALWAYS[..], &[("--dir", path), ("--auto-aof-rewrite-percentage", "0")]].concat();
+        let flags =
+            [&ALWAYS[..], &[("--dir", path), ("--auto-aof-rewrite-percentage", "0"), ("--workers", workers)]].concat();
         let mut node = Node::start_with(&flags);
         let (address, total) = (node.address(), AtomicUsize::new(0));
         let write = |known| append(address, "list", known, &total);

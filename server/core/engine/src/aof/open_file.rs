@@ -11,7 +11,7 @@ use std::io::{self, IoSlice, Seek, SeekFrom, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// The parts of a node that its file depends on.
 #[derive(Clone, Copy)]
@@ -40,6 +40,8 @@ pub struct OpenFile {
     /// Whether it was written since the last sync began, and when that was.
     pub is_unsynced: bool,
     pub synced_at: Instant,
+    /// How long the last call of [`OpenFile::sync`] has waited for the disk. `None` before the first.
+    pub sync_time: Option<Duration>,
     running_sync: Option<BackgroundSync>,
 }
 
@@ -93,6 +95,7 @@ impl OpenFile {
             announced: None,
             is_unsynced: false,
             synced_at: Instant::now(),
+            sync_time: None,
             running_sync: None,
         };
         let mut start = Vec::new();
@@ -211,7 +214,11 @@ impl OpenFile {
             self.end_sync(node, running.offset, running.result.recv().map_err(|_| AofError::Panicked)?)?;
         }
         self.synced_at = Instant::now();
-        let result = if std::mem::take(&mut self.is_unsynced) { self.file.sync_data() } else { Ok(()) };
+        let mut result = Ok(());
+        if std::mem::take(&mut self.is_unsynced) {
+            result = self.file.sync_data();
+            self.sync_time = Some(self.synced_at.elapsed());
+        }
         self.end_sync(node, self.written, result)
     }
 

@@ -229,7 +229,7 @@ impl Replication {
             self.release_synced_flushes(&state);
             drop(state);
             let waiters = self.disk_waiters.lock();
-            // Each of these leads to a call of `request_aof_write`, after it has taken this lock.
+            // Each of these leads to a worker's request, after it has taken this lock.
             self.is_aof_write_deferred.store(waiters.values().any(|(needed, _)| self.is_on_disk(*needed)), Relaxed);
             drop(waiters);
             self.wake_disk_waiters(|needed| self.is_on_disk(needed));
@@ -247,19 +247,20 @@ impl Replication {
         self.is_aof_write_deferred.store(false, Relaxed);
     }
 
-    /// Whether the next write to the file should wait for [`Replication::request_aof_write`].
+    /// Whether the next write to the file should wait for a worker's request.
     pub fn is_aof_write_deferred(&self) -> bool {
         self.is_aof_write_deferred.load(Relaxed)
     }
 
-    /// Lets a deferred write start, if there is anything to write. A worker calls it once it has served the connections
-    /// whose replies were held or released.
-    pub fn request_aof_write(&self) {
-        if self.is_aof_write_deferred()
-            && self.offset() > self.aof_written.load(Relaxed)
-            && self.is_aof_write_deferred.swap(false, Relaxed)
-            && let Some(thread) = &*self.aof_thread.lock()
-        {
+    /// Whether there is something to write that waits for a worker's request.
+    pub fn has_deferred_aof_write(&self) -> bool {
+        self.is_aof_write_deferred() && self.offset() > self.aof_written.load(Relaxed)
+    }
+
+    /// Lets the thread of the file look at the stream now.
+    pub fn wake_aof_writer(&self) {
+        self.end_aof_deferral();
+        if let Some(thread) = &*self.aof_thread.lock() {
             thread.unpark();
         }
     }
@@ -271,7 +272,7 @@ impl Replication {
         let Some(aof) = &mut state.aof else { return false };
         aof.awaited_end = end;
         drop(state);
-        self.aof_thread.lock().iter().for_each(Thread::unpark);
+        self.wake_aof_writer();
         true
     }
 

@@ -2,6 +2,8 @@
 //!
 //! Replies wait for these writes. So a worker writes by itself where it can, and syncs have a thread of their own unless
 //! replies wait for them too.
+//!
+//! With `appendfsync always`, a node's only worker has nothing to answer during a sync. So it syncs by itself while the disk is quick.
 
 use super::RETRY;
 use larder_config::AppendSync;
@@ -13,6 +15,12 @@ use std::time::{Duration, Instant};
 
 /// How long a write is deferred at most, in case no client waits for it or the workers are busy with slow commands.
 const DEFERRAL_MAX: Duration = Duration::from_millis(1);
+
+/// The same while the worker syncs. The writer's wake-ups would otherwise cost what that saves.
+const DEFERRAL_BESIDE_WORKER_MAX: Duration = Duration::from_millis(10);
+
+/// The worker syncs only if the last sync took no longer. A slower one is worth overlapping with the next requests.
+const QUICK_SYNC_MAX: Duration = Duration::from_millis(1);
 
 /// How often the file is synced with `appendfsync everysec`.
 const SYNC_EVERY: Duration = Duration::from_secs(1);
@@ -56,8 +64,9 @@ fn write_stream(engine: &Arc<Engine>) -> Result<(), AofError> {
 
 fn wait_for_write_request(engine: &Engine) {
     let start = Instant::now();
+    let deferral_max = if may_sync_on_worker(engine) { DEFERRAL_BESIDE_WORKER_MAX } else { DEFERRAL_MAX };
     while engine.replication.is_aof_write_deferred()
-        && let Some(left) = DEFERRAL_MAX.checked_sub(start.elapsed())
+        && let Some(left) = deferral_max.checked_sub(start.elapsed())
     {
         std::thread::park_timeout(left);
     }
@@ -68,15 +77,50 @@ fn wait_for_write_request(engine: &Engine) {
 ///
 /// Whatever could take long is left to the writer: errors, other files, and writes while the disk is busy with a sync.
 pub fn write_at_once(engine: &Engine) {
-    let node = parts_of(engine);
-    let Some(mut open) = engine.aof.open_file.try_lock() else { return };
-    let Some(pending) = engine.replication.pending_for_aof(false) else { return };
-    if let Some(file) = open.as_mut().filter(|file| file.is_continued_by(&pending) && !file.is_syncing())
-        && next_mark(node, &pending).is_none()
-        && let Some(state) = engine.aof.state.try_lock().filter(|state| state.next.is_none())
+    if let Some(mut open) = engine.aof.open_file.try_lock()
+        && let Some(file) = open.as_mut()
     {
-        let _ = file.write(node, &pending, state);
+        try_write(engine, file);
     }
+}
+
+/// Returns whether the file has all that the stream had.
+fn try_write(engine: &Engine, file: &mut OpenFile) -> bool {
+    let node = parts_of(engine);
+    let Some(pending) = engine.replication.pending_for_aof(false) else { return false };
+    if !file.is_continued_by(&pending) || file.is_syncing() || next_mark(node, &pending).is_some() {
+        return false;
+    }
+    let Some(state) = engine.aof.state.try_lock().filter(|state| state.next.is_none()) else { return false };
+    file.write(node, &pending, state).is_ok() && file.written == pending.end
+}
+
+/// Starts a deferred write, if there is anything to write. A worker calls it once it has served the connections whose replies
+/// were held or released.
+pub fn request_write(engine: &Engine) {
+    let replication = &engine.replication;
+    if !replication.has_deferred_aof_write() {
+        return;
+    }
+    let is_synced = may_sync_on_worker(engine) && try_sync(engine);
+    // A sync that releases replies defers the next one again.
+    if !(is_synced && replication.is_aof_write_deferred()) {
+        replication.wake_aof_writer();
+    }
+}
+
+fn may_sync_on_worker(engine: &Engine) -> bool {
+    engine.workers == 1 && engine.settings.appendfsync() == AppendSync::Always && !engine.replication.has_aof_failed()
+}
+
+/// Writes and syncs on the caller's thread, if that is likely to be quick. Returns whether all is on disk.
+fn try_sync(engine: &Engine) -> bool {
+    let Some(mut open) = engine.aof.open_file.try_lock() else { return false };
+    let Some(file) = open.as_mut() else { return false };
+    if file.sync_time.is_none_or(|time| time > QUICK_SYNC_MAX) || !try_write(engine, file) {
+        return false;
+    }
+    file.sync(parts_of(engine)).inspect_err(|error| super::report_failure(engine, error)).is_ok()
 }
 
 fn parts_of(engine: &Engine) -> AofParts<'_> {

@@ -21,10 +21,10 @@ fn only_a_sync_that_releases_replies_defers_the_next() {
     assert!(!replication.is_aof_write_deferred(), "no worker would request it");
 
     replication.aof_synced(epoch, second);
-    replication.request_aof_write();
+    larder_operations::aof::request_write(&client.node);
     assert!(replication.is_aof_write_deferred(), "there is nothing to sync");
     client.run("SET k 3");
-    replication.request_aof_write();
+    larder_operations::aof::request_write(&client.node);
     assert!(!replication.is_aof_write_deferred());
 }
 
