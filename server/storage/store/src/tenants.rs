@@ -25,6 +25,12 @@ const OTHERS: usize = 3;
 /// The most evictions in one call, which bounds the caller's delay. The rest follows later.
 const EVICTIONS_MAX: usize = 1024;
 
+/// Pinned keys may take a tenant beyond its quota by this part, as 1/n, and by at least this many keys and bytes. Other tenants
+/// lose keys to that excess.
+const PINNED_PART: u64 = 8;
+const PINNED_KEYS_MIN: u64 = 1024;
+const PINNED_BYTES_MIN: u64 = 1 << 20;
+
 /// The number of tenants in a page of [`Tenants`].
 const PAGE_TENANTS: usize = 128;
 
@@ -120,6 +126,16 @@ impl TenantQuota {
             max > 0 && held.load(Relaxed) > max as i64
         };
         is_beyond(&self.keys, &self.keys_max) || is_beyond(&self.bytes, &self.bytes_max)
+    }
+
+    /// Whether the tenant exceeds its quota by more than pinned keys may.
+    fn is_far_over(&self) -> bool {
+        let is_beyond = |held: &AtomicI64, max: &AtomicU64, excess_min: u64| {
+            let max = max.load(Relaxed);
+            max > 0 && held.load(Relaxed) > max.saturating_add(excess_min.max(max / PINNED_PART)).cast_signed()
+        };
+        is_beyond(&self.keys, &self.keys_max, PINNED_KEYS_MIN)
+            || is_beyond(&self.bytes, &self.bytes_max, PINNED_BYTES_MIN)
     }
 
     /// Whether less than a part of the quota is free, such as a sixteenth.
@@ -304,18 +320,31 @@ impl Store {
     /// Like [`Store::enforce_quotas_of`], for a locked stripe.
     #[cold]
     pub(super) fn enforce_quotas(&self, held: &mut LockedStripes<'_>, own: usize, context: AccessContext) -> bool {
+        let has_pins = context.pin_owner != PinOwner::NONE;
+        // A transaction leaves all its stripes after each command.
+        if has_pins && held.stripe(own).tenant_shares.is_deferred {
+            return true;
+        }
         let Some((tenants, over)) = held.stripe_mut(own).take_over_quota() else { return false };
+        let without_pins = AccessContext { pin_owner: PinOwner::NONE, ..context };
         let mut left = if context.is_authoritative() { EVICTIONS_MAX } else { 0 };
         for number in over {
             let Some(quota) = &tenants.get(number).quota else { continue };
             while quota.is_over() && left > 0 && self.evict_of(held, own, &tenants, number, context) {
                 left -= 1;
             }
-            let has_spared_keys = context.pin_owner != PinOwner::NONE && quota.is_over();
-            if (left == 0 || has_spared_keys) && context.is_authoritative() {
+            while has_pins
+                && quota.is_far_over()
+                && left > 0
+                && self.evict_of(held, own, &tenants, number, without_pins)
+            {
+                left -= 1;
+            }
+            if (left == 0 || has_pins && quota.is_over()) && context.is_authoritative() {
                 held.stripe_mut(own).mark_over_quota(number);
             }
         }
+        held.stripe_mut(own).tenant_shares.is_deferred = has_pins;
         held.stripe_mut(own).tenant_shares.is_over()
     }
 

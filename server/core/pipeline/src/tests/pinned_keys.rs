@@ -116,3 +116,22 @@ fn a_script_that_writes_many_times_the_limit_takes_bounded_memory() {
         assert!(client.node.store.used_bytes() < LIMIT + (24 << 20), "{policy}");
     }
 }
+
+#[test]
+fn a_long_transaction_of_a_tenant_evicts_no_keys_of_others() {
+    let mut client = node("allkeys-larder");
+    client.check("CACHE.RULE SET t: max-memory 500kb", "+OK");
+    let value = "v".repeat(1000);
+    for number in 0..500 {
+        client.check(&format!("SET other:{number} {value}"), "+OK");
+    }
+    client.check("CONFIG SET maxmemory 8mb", "+OK");
+    client.check("MULTI", "+OK");
+    for number in 0..20_000 {
+        client.check(&format!("SET t:{number} {value}"), "+QUEUED");
+    }
+    client.call(&[b"EXEC"]);
+    for number in 0..500 {
+        client.check(&format!("EXISTS other:{number}"), ":1");
+    }
+}

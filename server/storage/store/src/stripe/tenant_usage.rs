@@ -26,6 +26,8 @@ pub(crate) struct TenantShares {
     next: Option<WalkCursor>,
     /// Tenants that exceed their quota, as noticed in this stripe.
     over: Vec<u32>,
+    /// Whether those tenants are waiting for the end of a transaction or script that has pinned their keys.
+    pub is_deferred: bool,
     /// The size of all member sets.
     member_bytes: usize,
     /// The keys that are exempt from eviction.
@@ -116,8 +118,11 @@ impl TenantShares {
                 quota.note(self.number, keys > 0);
             }
             quota.add(keys, bytes);
-            if bytes > 0 && quota.is_over() && !self.over.contains(&tenant) {
-                self.over.push(tenant);
+            if bytes > 0 && quota.is_over() {
+                self.is_deferred = false;
+                if !self.over.contains(&tenant) {
+                    self.over.push(tenant);
+                }
             }
         }
         if share.keys == 0 {
