@@ -93,9 +93,22 @@ pub struct AofStatus {
     pub current_bytes: u64,
     pub base_bytes: u64,
     pub rewrite: RewriteStatus,
+    /// Whether the files lack data, and the rewrite that adds it has not begun.
+    pub is_rewrite_due: bool,
 }
 
 impl AofStatus {
+    /// Whether a rewrite is running, or is about to. Scripts wait for the end of that before they rely on the files.
+    pub fn is_rewriting(&self) -> bool {
+        let is_about_to = self.is_rewrite_due && self.failed.is_none() && self.rewrite.failures == 0;
+        is_about_to || self.rewrite.running.is_some() && !self.rewrite.is_waiting
+    }
+
+    /// Whether a rewrite waits for a snapshot, or for its next attempt.
+    pub fn is_rewrite_scheduled(&self) -> bool {
+        self.rewrite.is_waiting || self.is_rewrite_due && self.rewrite.failures > 0
+    }
+
     /// The reason why the disk refuses data, without the path.
     pub fn failed_text(&self) -> &str {
         self.failed.as_deref().unwrap_or("unknown error")
@@ -118,6 +131,7 @@ impl AppendOnlyFile {
             current_bytes: state.sizes.current,
             base_bytes: state.sizes.base,
             rewrite: state.rewrite.clone(),
+            is_rewrite_due: state.folder.is_some() && !state.is_complete() && state.rewrite.running.is_none(),
         }
     }
 

@@ -33,6 +33,26 @@ fn it_can_be_turned_on_and_off() {
 }
 
 #[test]
+fn it_is_complete_when_info_says_so_after_an_interrupted_start() {
+    for round in 0..5 {
+        let launch = Launch::new();
+        let mut node = start_in(launch.folder(), &[("--appendfsync", "always")]);
+        node.check(r#"EVAL "for i = 1, 20000 do redis.call('SET', i, i) end" 0"#, "nil");
+        for value in ["yes", "no", "yes"] {
+            node.check(&format!("CONFIG SET appendonly {value}"), "OK");
+            for _ in 0..round {
+                node.check("PING", "PONG");
+            }
+        }
+        wait_for_rewrites(&mut node);
+        assert_eq!(node.info("aof_last_bgrewrite_status").as_deref(), Some("ok"));
+        node.check("SET last 1", "OK");
+        restart(launch.folder(), &mut node, &ALWAYS);
+        node.check("DBSIZE", "20001");
+    }
+}
+
+#[test]
 fn a_rewrite_while_it_is_off_saves_the_data_once() {
     let launch = Launch::new();
     for (afterwards, keys) in [("SET b 2", "1"), ("FLUSHALL", "0")] {

@@ -38,10 +38,9 @@ pub fn persistence(source: &InfoSource<'_>, fields: &mut InfoText) {
     fields.put("rdb_last_load_keys_loaded", loaded);
     let aof = source.engine.aof.status();
     let rewrite = &aof.rewrite;
-    let is_rewriting = rewrite.running.is_some() && !rewrite.is_waiting;
     fields.put("aof_enabled", u8::from(aof.is_on));
-    fields.put("aof_rewrite_in_progress", u8::from(is_rewriting));
-    fields.put("aof_rewrite_scheduled", u8::from(rewrite.is_waiting));
+    fields.put("aof_rewrite_in_progress", u8::from(aof.is_rewriting()));
+    fields.put("aof_rewrite_scheduled", u8::from(aof.is_rewrite_scheduled()));
     fields.put("aof_last_rewrite_time_sec", seconds(rewrite.took));
     fields.put("aof_current_rewrite_time_sec", seconds(rewrite.running.map(|began| began.elapsed())));
     fields.put("aof_last_bgrewrite_status", if rewrite.failures > 0 { "err" } else { "ok" });

@@ -10,6 +10,7 @@ use larder_observe::process;
 use larder_persist::aof::manifest::{FileRole, Manifest, ManifestFile};
 use larder_persist::rdb::RdbVersion;
 use parking_lot::MutexGuard;
+use std::cell::Cell;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -48,6 +49,10 @@ fn spawn(engine: &Engine, rewrite: Rewrite) -> bool {
         process::lower_thread_priority();
         // The error is logged.
         let _ = run(&owned, rewrite);
+        // The log may have been turned on meanwhile, which could not start a rewrite of its own.
+        if !owned.aof.state.lock().is_complete() {
+            super::rewrite_if_due(&owned);
+        }
     });
     if let Err(error) = spawned {
         end(engine, &Err(AofError::Thread(error)));
@@ -196,6 +201,12 @@ fn write_base<T>(
     let temporary = folder.file(&format!("temp-{}.rdb", std::process::id()));
     loop {
         let mut position = None;
+        // The log may be on again by the time that the error is seen.
+        let was_over = Cell::new(false);
+        let is_over = || {
+            was_over.set(was_over.get() || is_over());
+            was_over.get()
+        };
         let written = file::replace(
             &path,
             &temporary,
@@ -210,7 +221,7 @@ fn write_base<T>(
                     SnapshotTarget::File,
                     |begin| {
                         engine.barrier.run_exclusive(|| {
-                            if is_resyncing(engine) {
+                            if is_resyncing(engine) || is_over() {
                                 return None;
                             }
                             let started = begin()?;
