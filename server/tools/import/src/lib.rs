@@ -10,7 +10,7 @@
 //! step can be repeated, and after a gap in its knowledge it scans the affected slots on both sides.
 //!
 //! Copying makes the target equal to the source, which is only right while the source has the true data and the target has
-//! no data of its own. [`history`] and [`roles`] watch the first condition; [`audit`] and [`ownership`] the second.
+//! no data of its own. `history` and `roles` watch the first condition; `audit` and `ownership` the second.
 
 mod audit;
 mod backlog;
