@@ -59,8 +59,8 @@ const SNAPSHOT_KEEPALIVE_EVERY: Duration = Duration::from_secs(1);
 /// How often to ask a full socket whether its replica takes anything. The system only wakes a writer after megabytes.
 const QUEUE_CHECK_EVERY: Duration = Duration::from_millis(10);
 
-/// How long the node waits for replicas to take the rest of the stream when it stops.
-const FINAL_SEND_MAX: Duration = Duration::from_secs(2);
+/// How long a stopping node waits for replicas to take the rest of the stream, if `shutdown-timeout` or `SHUTDOWN NOW` allows less.
+const FINAL_SEND_MIN: Duration = Duration::from_secs(2);
 
 /// Serves replicas until the node stops and no more can connect. `stream_grown` changes when there is more to
 /// send.
@@ -83,14 +83,23 @@ pub fn run(
                 Some(_) = serving.join_next() => {}
             }
         }
+        let end_of_writes = engine.replication.offset();
         if engine.replication.end_stream() {
             // With an earlier offset in its last snapshot, this node would lose the next election to a replica.
             engine.saves.has_new_records.store(true, Relaxed);
         }
-        state.is_complete.set(true);
+        state.end_of_writes.set(Some(end_of_writes));
         // All workers have stopped, so the stream is complete. Connected replicas get the rest of it.
         engine.replication.wake_feed();
-        let _ = tokio::time::timeout(FINAL_SEND_MAX, async { while serving.join_next().await.is_some() {} }).await;
+        let is_urgent = engine.saves.is_shutdown_urgent.load(Relaxed);
+        let limit = if is_urgent { FINAL_SEND_MIN } else { engine.settings.shutdown_timeout().max(FINAL_SEND_MIN) };
+        if tokio::time::timeout(limit, async { while serving.join_next().await.is_some() {} }).await.is_err() {
+            tracing::warn!("a replica may lack the last writes: it has not taken them within {limit:?} (shutdown-timeout)");
+            for replica in engine.clients.all().iter().filter(|client| client.is_replica.load(Relaxed)) {
+                replica.kill();
+            }
+            while serving.join_next().await.is_some() {}
+        }
     }));
 }
 
@@ -130,8 +139,8 @@ enum ReplicaError {
 #[derive(Default)]
 struct FeedState {
     scratch: RefCell<WorkerScratch>,
-    /// Whether the stream is complete.
-    is_complete: Cell<bool>,
+    /// The offset after the last write, once the stream is complete.
+    end_of_writes: Cell<Option<u64>>,
 }
 
 async fn serve(
@@ -434,8 +443,8 @@ impl ReplicaSender<'_> {
             self.stream_grown.borrow_and_update();
             let sent = self.send_pending(number).await?;
             let has_readers = self.engine.replication.note_sent(number);
-            if reader.state.is_complete.get() && sent == 0 {
-                return Ok(());
+            if let Some(end) = reader.state.end_of_writes.get().filter(|_| sent == 0) {
+                return self.finish(number, end, reader).await;
             }
             if sent > 0 {
                 let is_behind =
@@ -461,6 +470,16 @@ impl ReplicaSender<'_> {
                 }
             }
         }
+    }
+
+    /// Waits until the replica has read the whole stream, which makes it close the connection. If this side closed first, the
+    /// replica's next acknowledgement would reset the connection, and discard what is still under way.
+    async fn finish(&mut self, number: u64, end: u64, reader: &mut ReplicaReader<'_>) -> Result<(), ReplicaError> {
+        if self.engine.replication.awaits_ack(number, end) {
+            self.write.shutdown().await.map_err(ReplicaError::Write)?;
+            while matches!(reader.read.read(&mut reader.buffer).await, Ok(1..)) {}
+        }
+        Ok(())
     }
 
     /// Sends the next part of the stream. Returns its length. If that is 0, `stream_grown` changes when there is more.

@@ -34,6 +34,8 @@ pub struct SnapshotSaver {
     pub replacing: Mutex<Option<FileLock>>,
     /// Whether the last `SHUTDOWN` wants a snapshot. It overrides the settings for signals.
     pub saves_at_shutdown: Mutex<Option<bool>>,
+    /// Whether it had the option `NOW`.
+    pub is_shutdown_urgent: AtomicBool,
     /// Whether the last snapshot has to be written even if no key has changed, since the records of a feature or the offset
     /// of the stream have.
     pub has_new_records: AtomicBool,
@@ -157,6 +159,7 @@ impl SnapshotSaver {
             flushes: AtomicU64::new(0),
             replacing: Mutex::new(None),
             saves_at_shutdown: Mutex::new(None),
+            is_shutdown_urgent: AtomicBool::new(false),
             has_new_records: AtomicBool::new(false),
             is_noted_as_synced: AtomicBool::new(false),
         }

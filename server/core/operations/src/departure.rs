@@ -1,8 +1,10 @@
 //! Stopping a node of a cluster. Other nodes take over first, as far as possible, and the log says what would be lost.
 
+mod catch_up;
 mod slot_hand_over;
 
 use crate::notifications;
+use catch_up::CatchUp;
 use larder_cluster::orchestrator::StopImpact;
 use larder_engine::Engine;
 use larder_engine::clients::Client;
@@ -120,14 +122,16 @@ fn wait_for_replacement(engine: &Engine) {
     let timeout = engine.settings.shutdown_timeout();
     let (mut hand_over_until, mut is_logged) = (start + HAND_OVER_MAX, false);
     let mut slot_hand_over = SlotHandOver::new(engine, start);
+    let mut catch_up = CatchUp::new(engine, start);
     loop {
         let departure = cluster.departure();
+        let is_catching_up = catch_up.step(engine, Instant::now()) && start.elapsed() < timeout;
         let is_moving_slots = slot_hand_over.step(engine, departure);
-        if departure.is_none() || is_moving_slots {
+        if departure.is_none() || is_moving_slots || is_catching_up {
             hand_over_until = Instant::now() + HAND_OVER_MAX;
         }
         let must_wait = match departure {
-            _ if is_moving_slots => true,
+            _ if is_moving_slots || is_catching_up => true,
             // After an election, the new leader has to find out first which nodes are alive.
             None if cluster.is_departure_expected() => start.elapsed() < timeout.max(ANSWER_MAX),
             None => start.elapsed() < ANSWER_MAX,
@@ -141,6 +145,8 @@ fn wait_for_replacement(engine: &Engine) {
             Some(departure) => !departure.is_last_copy && cluster.has_candidates() && Instant::now() < hand_over_until,
         };
         if !must_wait {
+            // The node may have handed over since the last step.
+            catch_up.step(engine, Instant::now());
             return warn_of_loss(engine, departure.unwrap_or_default());
         }
         std::thread::sleep(POLL_INTERVAL);

@@ -29,6 +29,8 @@ pub struct ShardRole {
     in_sync_tracker: InSyncTracker,
     /// The epoch in which the node hands its shard over, and whether it has already given up that epoch.
     handing_over: Option<(u64, bool)>,
+    /// The end of the stream after the hand-over's last request for acknowledgements.
+    acks_requested_at: Option<u64>,
 }
 
 /// The next step of a handover.
@@ -172,6 +174,9 @@ impl ShardRole {
         let has_given_up = self.handing_over.is_some_and(|(_, has_given_up)| has_given_up);
         if !has_given_up {
             let Some(to) = to else {
+                if self.handing_over.is_some() {
+                    tracing::warn!("the shard is not handed over: the replica is out of sync, or no longer takes it");
+                }
                 self.end_hand_over(engine);
                 return None;
             };
@@ -186,7 +191,11 @@ impl ShardRole {
             }
             let end = engine.replication.offset();
             if !engine.replication.cluster_replicas().iter().any(|one| one.node == to && one.acked >= end) {
-                engine.replication.request_acks();
+                // Each request moves the end, which a distant replica would never reach.
+                if self.acks_requested_at != Some(end) {
+                    engine.replication.request_acks();
+                    self.acks_requested_at = Some(engine.replication.offset());
+                }
                 return None;
             }
             self.handing_over = Some((epoch, true));

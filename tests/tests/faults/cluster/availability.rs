@@ -318,3 +318,27 @@ fn full_resyncs(cluster: &Cluster) -> Vec<String> {
     };
     cluster.running_nodes().into_iter().map(line_of).collect()
 }
+
+#[test]
+#[ignore = "a variation; tests/long runs it"]
+fn a_primary_that_stops_waits_for_a_replica_that_is_seconds_behind() {
+    let _permit = under_load();
+    on_a_network(3, |network| {
+        let mut cluster = start_on(network, &[("--cluster-replicas", "2"), ("--shutdown-timeout", "50")]);
+        let primary = cluster.primary_of("key");
+        let mut client = cluster.client(primary);
+        // TCP then passes less than a megabyte a second.
+        network.set_between_nodes(Route::slow(Duration::from_millis(150)));
+        let value = "v".repeat(64 << 10);
+        for _ in 0..50 {
+            client.call_words(&["SET", "key", &value]);
+        }
+        client.check("SET key last", "OK");
+        cluster.stop(primary);
+        let log = cluster.log(primary);
+        assert!(log.contains("now a replica"), "it has not handed its shard over");
+        network.heal();
+        cluster.wait_until("all know the successor", |cluster| cluster.primary_of("key") != primary);
+        cluster.client(cluster.primary_of("key")).check("GETRANGE key 0 3", "last");
+    });
+}

@@ -104,3 +104,27 @@ fn a_stopped_replica_delays_nobody() {
     write_until(&mut primary, "connected_slaves", |replicas| replicas == 0);
     assert_eq!(primary.info_number("larder_replica_write_delays"), 0);
 }
+
+#[test]
+fn a_stopping_primary_delivers_everything_to_a_slow_replica() {
+    let (mut primary, mut replica) = slow_pair("10s");
+    primary.check("CONFIG SET shutdown-timeout 600", "OK");
+    write_until(&mut primary, "larder_replica_write_delays", |delays| delays > 0);
+    primary.check("SET last 1", "OK");
+    primary.terminate();
+    assert!(primary.wait_for_exit().success());
+    replica.check("GET last", r#""1""#);
+}
+
+#[test]
+fn a_stopping_primary_gives_up_on_a_stopped_replica() {
+    let mut primary = ServerKind::Larder.start(&[("--shutdown-timeout", "1")]);
+    let mut replica = ServerKind::Larder.start(&[]);
+    follow(&mut replica, primary.address());
+    settle(&mut [&mut primary, &mut replica]);
+    replica.signal("STOP");
+    write_values(&mut primary, LIMIT_VALUES / 4);
+    primary.terminate();
+    assert!(primary.wait_for_exit().success());
+    assert!(primary.log().contains("a replica may lack the last writes"));
+}

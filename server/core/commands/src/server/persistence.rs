@@ -4,6 +4,7 @@ use super::*;
 use larder_engine::saving::SaveInProgress;
 use larder_operations::aof::rewrite;
 use larder_operations::{departure, saving};
+use std::sync::atomic::Ordering::Relaxed;
 
 pub const LASTSAVE: Command = Command {
     name: "LASTSAVE",
@@ -140,6 +141,7 @@ fn shutdown(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     }
     tracing::info!(client = %cx.session.client.address, "a client requested a shutdown");
     *cx.engine.saves.saves_at_shutdown.lock() = Some(saves);
+    cx.engine.saves.is_shutdown_urgent.store(options.now, Relaxed);
     match cx.engine.itself().filter(|node| node.cluster.is_on() && !options.now && !is_busy) {
         Some(node) => {
             let leave = move || {

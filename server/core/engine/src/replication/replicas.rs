@@ -287,6 +287,15 @@ impl Replication {
         state.replicas.get(&number).map_or(0, |replica| state.buffer.end().saturating_sub(replica.position))
     }
 
+    /// Whether a replica has yet to acknowledge an offset. A tool never does.
+    pub fn awaits_ack(&self, number: u64, offset: u64) -> bool {
+        self.state
+            .lock()
+            .replicas
+            .get(&number)
+            .is_some_and(|replica| !replica.info.never_acks && replica.acked < offset)
+    }
+
     /// Removes a replica.
     pub fn detach(&self, number: u64) {
         let mut state = self.state.lock();
