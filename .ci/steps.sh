@@ -58,10 +58,13 @@ check_released_data() {
 # What the tests call. The clients' own packages are installed by tests/clients/run.
 step_packages() {
     local missing=() wanted
+    # Distributions have older ones.
+    for wanted in cc python3 npm javac mvn; do
+        command -v $wanted >/dev/null || { echo "$wanted is missing; CONTRIBUTING.md names the versions" >&2; return 1; }
+    done
     # Each is a program, and after a colon its package if that has another name.
-    for wanted in cc:gcc redis-cli:redis-tools redis-server memcached mariadb-install-db:mariadb-server-core mariadb:mariadb-client-core \
-        sqlite3 openssl curl ip:iproute2 script:bsdutils npm callgrind_control:valgrind shellcheck \
-        javac:default-jdk-headless mvn:maven; do
+    for wanted in redis-cli:redis-tools redis-server memcached mariadb-install-db:mariadb-server-core mariadb:mariadb-client-core \
+        sqlite3 openssl curl ip:iproute2 script:bsdutils callgrind_control:valgrind shellcheck; do
         command -v "${wanted%:*}" >/dev/null || missing+=("${wanted#*:}")
     done
     compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || missing+=(postgresql)

@@ -94,7 +94,7 @@ class Cluster(ABC):
             self.network = cleanup.enter_context(Injector("packets", layout.nodes))
         if layout.has_slow_disks:
             library = self.children.folder / "slow_disk.so"
-            subprocess.run(["cc", "-shared", "-fPIC", "-o", library, SLOW_DISK_SOURCE], check=True)
+            subprocess.run(["cc", "-std=gnu23", "-shared", "-fPIC", "-o", library, SLOW_DISK_SOURCE], check=True)
             launcher = [*launcher, "env", f"LD_PRELOAD={library}", f"SYNC_DELAY_FILE={self.sync_delay}"]
         for node, server in enumerate(self.servers):
             server.bus = server.port + 10000

@@ -17,7 +17,7 @@ pub(super) fn build(folder: &Path, name: &str, code: &str) -> io::Result<PathBuf
     let library = source.with_extension("so");
     fs::write(&source, code)?;
     let mut command = Command::new("cc");
-    command.args(["-shared", "-fPIC", "-O1", "-Wall", "-Werror", "-o"]).arg(&library).arg(&source);
+    command.args(["-std=gnu23", "-shared", "-fPIC", "-O1", "-Wall", "-Werror", "-o"]).arg(&library).arg(&source);
     let ended = command.arg("-ldl").output()?;
     let error = || io::Error::other(format!("cc: {}", String::from_utf8_lossy(&ended.stderr)));
     ended.status.success().then_some(library).ok_or_else(error)
