@@ -1,6 +1,6 @@
 # A drop-in replacement for the Redis or Valkey image: docker build --tag larder --file examples/Dockerfile .
 
-FROM rust:1-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /source
 COPY . .
 RUN cargo build --profile dist --locked --features otel

@@ -111,7 +111,7 @@ fn append_rate(node: &Engine) -> f64 {
         f64::from(writes) / started.elapsed().as_secs_f64()
     };
     thread::scope(|threads| {
-        let writers = [b'a', b'b'].map(|name| threads.spawn(move || append(name)));
+        let writers = b"ab".map(|name| threads.spawn(move || append(name)));
         writers.into_iter().map(|writer| writer.join().expect("a writer does not panic")).sum()
     })
 }

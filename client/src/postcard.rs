@@ -24,7 +24,7 @@ pub struct Postcard<T>(pub T);
 
 impl<T: Serialize> ToArgs for Postcard<T> {
     fn write_args(&self, words: &mut Words<'_>) {
-        match postcard::to_stdvec(&self.0) {
+        match postcard::to_vec(&self.0) {
             Ok(bytes) => words.push(&bytes),
             Err(_) => words.refuse("the value cannot be represented in Postcard: sequences need a known length"),
         }

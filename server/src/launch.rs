@@ -81,7 +81,7 @@ fn fail(error: impl Display) -> ExitCode {
 fn fail_with_time_limit(text: String) -> ExitCode {
     let (done, is_done) = mpsc::channel();
     std::thread::spawn(move || {
-        fail(text);
+        let _ = fail(text);
         // The receiver is gone if this took too long.
         let _ = done.send(());
     });

@@ -176,7 +176,7 @@ impl WriterContext<'_> {
         while !self.over.load(Relaxed) && !tally.is_broken {
             let depth = 1 + generator.random.below(DEPTH_MAX);
             let requests: Vec<_> = (0..depth).flat_map(|_| generator.next_commands()).collect();
-            let taken = self.left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(requests.len()));
+            let taken = self.left.try_update(Relaxed, Relaxed, |left| left.checked_sub(requests.len()));
             if taken.is_err() {
                 break;
             }

@@ -774,6 +774,6 @@ impl Bus {
 /// If the operating system has no source of randomness. All supported systems have one.
 pub fn random<const BYTES: usize>() -> [u8; BYTES] {
     let mut bytes = [0; BYTES];
-    getrandom::getrandom(&mut bytes).expect("the system has a source of randomness");
+    getrandom::fill(&mut bytes).expect("the system has a source of randomness");
     bytes
 }

@@ -42,7 +42,7 @@ impl ReadBuffers {
 
     /// The buffers of a round's members, in the order of [`ReadBuffers::all`].
     pub fn slots(&mut self) -> impl Iterator<Item = &mut [u8]> {
-        self.bytes.chunks_exact_mut(SLOT_BYTES)
+        self.bytes.as_chunks_mut::<SLOT_BYTES>().0.iter_mut().map(|slot| slot.as_mut_slice())
     }
 
     /// The buffers of all members, or what a single connection has read.

@@ -11,7 +11,7 @@ async fn main() {
     let url = format!("redis+sentinel://{sentinels}/mymaster?timeout=1s");
     let client = Client::connect(&url).await.expect("the client connects");
     println!("writers larder-rust");
-    for number in 0u64.. {
+    for number in 0..u64::MAX {
         let outcome = client.run::<()>(cmd("SET").key(format!("larder-rust:{number}")).arg(1)).await;
         let millis = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is after 1970").as_millis();
         match outcome {

@@ -24,7 +24,7 @@ fn rows(client: &mut TestClient, view: &str) -> Vec<BTreeMap<String, String>> {
     };
     let row = |row: &Reply| {
         let words = row.as_slice().expect("a row is a map").iter().map(text).collect::<Vec<_>>();
-        words.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect()
+        words.as_chunks::<2>().0.iter().map(|pair| (pair[0].clone(), pair[1].clone())).collect()
     };
     fields.last().and_then(Reply::as_slice).expect("the rows come last").iter().map(row).collect()
 }

@@ -210,7 +210,7 @@ fn genpass(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     }
     let digits = (bits as usize).div_ceil(4);
     let mut random = vec![0; digits.div_ceil(2)];
-    getrandom::getrandom(&mut random)
+    getrandom::fill(&mut random)
         .map_err(|error| ErrorReply::owned(format!("ERR cannot get random bytes from the system: {error}")))?;
     let mut password: String = random.iter().map(|byte| format!("{byte:02x}")).collect();
     password.truncate(digits);

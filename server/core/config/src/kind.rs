@@ -445,9 +445,9 @@ fn output_limits(words: &[&str], current: &SettingValue) -> Result<SettingValue,
     if !words.len().is_multiple_of(4) {
         return Err(SettingValueError::OutputLimitArgumentCount);
     }
-    for group in words.chunks_exact(4) {
-        let limit = limits.class_mut(group[0]).ok_or(SettingValueError::OutputLimitClass)?;
-        *limit = output_limit(&group[1..]).ok_or(SettingValueError::OutputLimit)?;
+    for [class, numbers @ ..] in words.as_chunks::<4>().0 {
+        let limit = limits.class_mut(class).ok_or(SettingValueError::OutputLimitClass)?;
+        *limit = output_limit(numbers).ok_or(SettingValueError::OutputLimit)?;
     }
     Ok(SettingValue::OutputLimits(limits))
 }
@@ -464,12 +464,12 @@ fn save_points(words: &[&str]) -> Result<SettingValue, SettingValueError> {
     if !words.len().is_multiple_of(2) {
         return Err(SettingValueError::SavePoints);
     }
-    let point = |pair: &[&str]| {
+    let point = |pair: &[&str; 2]| {
         let seconds = u64::try_from(SettingUnit::Seconds.parse(pair[0])?).ok().filter(|seconds| *seconds > 0)?;
         let changes = u32::try_from(memory::parse_whole(pair[1])?).ok()?;
         Some(SavePoint { seconds, changes })
     };
-    let points: Option<Vec<SavePoint>> = words.chunks_exact(2).map(point).collect();
+    let points: Option<Vec<SavePoint>> = words.as_chunks().0.iter().map(point).collect();
     Ok(SettingValue::SavePoints(points.ok_or(SettingValueError::SavePoints)?))
 }
 
@@ -478,8 +478,9 @@ fn renames(words: &[&str]) -> Result<SettingValue, SettingValueError> {
     if !words.len().is_multiple_of(2) || words.iter().step_by(2).any(|command| command.is_empty()) {
         return Err(SettingValueError::Renames);
     }
-    let rename = |pair: &[&str]| CommandRename { command: pair[0].to_ascii_uppercase(), new_name: pair[1].to_owned() };
-    Ok(SettingValue::Renames(words.chunks_exact(2).map(rename).collect()))
+    let rename =
+        |pair: &[&str; 2]| CommandRename { command: pair[0].to_ascii_uppercase(), new_name: pair[1].to_owned() };
+    Ok(SettingValue::Renames(words.as_chunks().0.iter().map(rename).collect()))
 }
 
 /// A single rule, or an empty value for none.

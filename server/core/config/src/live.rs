@@ -246,7 +246,7 @@ impl LiveSettings {
         if !args.len().is_multiple_of(2) {
             return Err(ConfigSetError::Syntax);
         }
-        for pair in args.chunks_exact(2) {
+        for pair in args.as_chunks::<2>().0 {
             let written = String::from_utf8_lossy(pair[0]).into_owned();
             let id = table::find(&written).ok_or_else(|| ConfigSetError::Unknown(written.clone()))?;
             if let Err(why) = self.check_changeable(id, local) {

@@ -198,7 +198,7 @@ impl ScriptRegistry {
     /// before.
     pub fn note_write(&self, thread: usize) -> bool {
         let written = |state: u64| (state & KILLED != KILLED).then_some(state & !KILLED | HAS_WRITTEN);
-        self.runs[thread].state.fetch_update(Relaxed, Relaxed, written).is_err()
+        self.runs[thread].state.try_update(Relaxed, Relaxed, written).is_err()
     }
 
     /// Whether a thread's script was killed before it wrote anything.

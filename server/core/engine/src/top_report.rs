@@ -313,7 +313,7 @@ fn fields_of(reply: &resp::Reply) -> Option<HashMap<&[u8], &resp::Reply>> {
     match reply {
         resp::Reply::Map(pairs) => pairs.iter().map(|(name, value)| Some((name.as_bytes()?, value))).collect(),
         resp::Reply::Array(words) if words.len().is_multiple_of(2) => {
-            words.chunks_exact(2).map(|pair| Some((pair[0].as_bytes()?, &pair[1]))).collect()
+            words.as_chunks::<2>().0.iter().map(|pair| Some((pair[0].as_bytes()?, &pair[1]))).collect()
         }
         _ => None,
     }

@@ -28,7 +28,7 @@ impl LoadTimes {
     /// Removes the time of a key whose next load begins. If that one sets nothing, the key is forgotten.
     pub fn take(&self, hash: u64) -> Option<u64> {
         let clear = |slot: u32| (slot != 0 && slot >> 16 == hash as u32 >> 16).then_some(0);
-        let slot = self.0.get()?[hash as usize % SLOTS].fetch_update(Relaxed, Relaxed, clear).ok()?;
+        let slot = self.0.get()?[hash as usize % SLOTS].try_update(Relaxed, Relaxed, clear).ok()?;
         Some(u64::from(slot & 0xffff))
     }
 }

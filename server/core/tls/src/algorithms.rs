@@ -5,7 +5,7 @@
 use crate::asn1::{self, Element, OBJECT_IDENTIFIER, OCTET_STRING, SEQUENCE};
 use crate::fields::{Fields, WITH_SHA3};
 use p256::ecdsa::signature::hazmat::PrehashVerifier;
-use rsa::{BigUint, Pkcs1v15Sign, Pss, RsaPublicKey};
+use rsa::{BoxedUint, Pkcs1v15Sign, Pss, PublicKey};
 use rustls::SignatureScheme;
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{AlgorithmIdentifier, InvalidSignature, SignatureVerificationAlgorithm, alg_id};
@@ -99,8 +99,7 @@ pub fn key_security_bits(certificate: &Fields<'_>) -> usize {
     if let Some((_, bits)) = curves.iter().find(|(curve, _)| **curve == *algorithm) {
         return *bits;
     }
-    match asn1::sequence(key).unwrap_or_default().first().map(|modulus| BigUint::from_bytes_be(modulus.content).bits())
-    {
+    match asn1::sequence(key).unwrap_or_default().first().map(|modulus| unsigned(*modulus).bit_width()) {
         Some(7680..) => 192,
         Some(3072..) => 128,
         Some(2048..) => 112,
@@ -207,12 +206,8 @@ impl Ecdsa {
                 .verify_prehash(&digest, &p256::ecdsa::Signature::from_der(signature)?),
             Curve::P384 => p384::ecdsa::VerifyingKey::from_sec1_bytes(key)?
                 .verify_prehash(&digest, &p384::ecdsa::Signature::from_der(signature)?),
-            Curve::P521 => {
-                // The library refuses a digest as short as SHA-256. Leading zeros do not change its number.
-                let padded = [vec![0; P521_BYTES - digest.len()], digest].concat();
-                p521::ecdsa::VerifyingKey::from_sec1_bytes(key)?
-                    .verify_prehash(&padded, &p521::ecdsa::Signature::from_der(signature)?)
-            }
+            Curve::P521 => p521::ecdsa::VerifyingKey::from_sec1_bytes(key)?
+                .verify_prehash(&digest, &p521::ecdsa::Signature::from_der(signature)?),
         }
     }
 }
@@ -278,14 +273,16 @@ impl RareSignature {
 }
 
 /// `None` if the key is malformed, or has an unsupported size.
-fn rsa_key(key: &[u8]) -> Option<RsaPublicKey> {
+fn rsa_key(key: &[u8]) -> Option<PublicKey> {
     let numbers = asn1::sequence(key)?;
     let &[modulus, exponent] = numbers.as_slice() else { return None };
-    let modulus = BigUint::from_bytes_be(modulus.content);
-    if modulus.bits() < RSA_BITS_MIN {
-        return None;
-    }
-    RsaPublicKey::new_with_max_size(modulus, BigUint::from_bytes_be(exponent.content), RSA_BITS_MAX).ok()
+    PublicKey::new_with_size_limits(unsigned(modulus), unsigned(exponent), RSA_BITS_MIN..=RSA_BITS_MAX).ok()
+}
+
+/// The value of an `INTEGER` that is not negative.
+fn unsigned(integer: Element<'_>) -> BoxedUint {
+    let bytes = integer.content.strip_prefix(&[0]).unwrap_or(integer.content);
+    BoxedUint::from_be_slice_vartime(if bytes.is_empty() { &[0] } else { bytes })
 }
 
 /// The parameters of RSA-PSS (RFC 4055, section 3.1). ring knows only salts as long as the digest, while OpenSSL 3.0
@@ -310,13 +307,14 @@ impl PssParameters {
 
     /// `None` unless the signature is valid.
     fn verify(&self, key: &[u8], message: &[u8], signature: &[u8]) -> Option<()> {
-        let scheme = match self.hash {
-            HashFunction::Sha224 => Pss::new_with_salt::<Sha224>(self.salt_bytes),
-            HashFunction::Sha256 => Pss::new_with_salt::<Sha256>(self.salt_bytes),
-            HashFunction::Sha384 => Pss::new_with_salt::<Sha384>(self.salt_bytes),
-            HashFunction::Sha512 => Pss::new_with_salt::<Sha512>(self.salt_bytes),
-            _ => return None,
-        };
-        rsa_key(key)?.verify(scheme, &self.hash.digest(message), signature).ok()
+        let key = rsa_key(key)?;
+        let digest = self.hash.digest(message);
+        match self.hash {
+            HashFunction::Sha224 => key.verify(Pss::<Sha224>::new_with_salt(self.salt_bytes), &digest, signature).ok(),
+            HashFunction::Sha256 => key.verify(Pss::<Sha256>::new_with_salt(self.salt_bytes), &digest, signature).ok(),
+            HashFunction::Sha384 => key.verify(Pss::<Sha384>::new_with_salt(self.salt_bytes), &digest, signature).ok(),
+            HashFunction::Sha512 => key.verify(Pss::<Sha512>::new_with_salt(self.salt_bytes), &digest, signature).ok(),
+            _ => None,
+        }
     }
 }

@@ -6,8 +6,8 @@ use crate::asn1;
 use crate::error::TlsConfigProblem;
 use crate::pem::PemFile;
 use cbc::cipher::block_padding::Pkcs7;
-use cbc::cipher::{BlockDecryptMut, KeyIvInit};
-use pkcs8::EncryptedPrivateKeyInfo;
+use cbc::cipher::{BlockModeDecrypt, KeyIvInit};
+use pkcs8::EncryptedPrivateKeyInfoRef;
 use pkcs8::der::Decode;
 use rustls::pki_types::PrivateKeyDer;
 
@@ -64,9 +64,9 @@ pub fn read(file: &PemFile, password: &str) -> Result<PrivateKeyDer<'static>, Tl
     }
 }
 
-fn decrypt<Mode: KeyIvInit + BlockDecryptMut>(key: &[u8], vector: &[u8], data: &[u8]) -> Option<Vec<u8>> {
+fn decrypt<Mode: KeyIvInit + BlockModeDecrypt>(key: &[u8], vector: &[u8], data: &[u8]) -> Option<Vec<u8>> {
     let mut buffer = data.to_vec();
-    let plain = Mode::new_from_slices(key, vector).ok()?.decrypt_padded_mut::<Pkcs7>(&mut buffer).ok()?;
+    let plain = Mode::new_from_slices(key, vector).ok()?.decrypt_padded::<Pkcs7>(&mut buffer).ok()?;
     Some(plain.to_vec())
 }
 
@@ -86,7 +86,7 @@ fn decrypt_pkcs8(bytes: &[u8], password: &str) -> Result<Vec<u8>, DecryptionErro
         let plain = decrypt::<cbc::Decryptor<des::TdesEde3>>(&key, &vector, data.content);
         return plain.ok_or(DecryptionError::WrongPassword);
     }
-    let known = EncryptedPrivateKeyInfo::from_der(bytes).ok().filter(|it| it.encryption_algorithm.pbes2().is_some());
+    let known = EncryptedPrivateKeyInfoRef::from_der(bytes).ok().filter(|it| it.encryption_algorithm.pbes2().is_some());
     let plain = known.ok_or(DecryptionError::UnsupportedCipher)?.decrypt(password);
     Ok(plain.map_err(|_| DecryptionError::WrongPassword)?.as_bytes().to_vec())
 }

@@ -59,7 +59,7 @@ impl RuleEvidence {
     }
 
     pub fn field(&self, name: &str) -> Option<&str> {
-        self.fields.chunks_exact(2).find(|field| field[0] == name).map(|field| field[1].as_str())
+        self.fields.as_chunks::<2>().0.iter().find(|field| field[0] == name).map(|field| field[1].as_str())
     }
 }
 

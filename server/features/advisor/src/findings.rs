@@ -188,7 +188,7 @@ impl Group<'_> {
 
     pub fn repeated_misses(&self) -> Option<Finding> {
         let LoadCounts { unfilled_new: new, unfilled_repeated: repeated, .. } = self.counts;
-        let marker = Some(self.marker()).filter(|_| self.is_penetrated(repeated))?;
+        let marker = self.is_penetrated(repeated).then(|| self.marker())?;
         let remedy = match marker.get(1) {
             Some(&"django") => "If their rows do not exist, let the application store None for them.",
             Some(&"laravel") => "If their rows do not exist, let the application store false for them.",

@@ -32,7 +32,7 @@ impl SharedStamp {
     /// Returns whether it has risen.
     #[inline]
     pub fn raise(&self, stamp: Stamp) -> bool {
-        self.0.fetch_update(AcqRel, Acquire, |old| (old < stamp.bits()).then_some(stamp.bits())).is_ok()
+        self.0.try_update(AcqRel, Acquire, |old| (old < stamp.bits()).then_some(stamp.bits())).is_ok()
     }
 }
 

@@ -103,7 +103,7 @@ impl LoadBoard {
         // If the order has changed meanwhile, the move counts for the new one.
         let _ = self.entries[worker]
             .pending_move
-            .fetch_update(Relaxed, Relaxed, |pending_move| (pending_move as u32 > 0).then(|| pending_move - 1));
+            .try_update(Relaxed, Relaxed, |pending_move| (pending_move as u32 > 0).then(|| pending_move - 1));
     }
 
     /// Replaces the move that is in progress, if any.

@@ -322,8 +322,8 @@ impl LoadStats {
     pub(crate) fn advance(&mut self, now_ms: u64) {
         let half = now_ms / HALF_WINDOW_MS;
         if half > self.half {
-            self.earlier =
-                Some(std::mem::take(&mut self.current)).filter(|_| half == self.half + 1).unwrap_or_default();
+            let last = std::mem::take(&mut self.current);
+            self.earlier = if half == self.half + 1 { last } else { Default::default() };
             self.half = half;
         }
     }

@@ -105,7 +105,7 @@ impl UncollectedBytes {
     pub fn remove(&self, bytes: usize) {
         // Once exceeded, the limit stays exceeded, because records were left out.
         let down = |now: usize| (now <= self.bytes_max()).then(|| now.saturating_sub(bytes));
-        let _ = self.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, down);
+        let _ = self.bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, down);
     }
 
     /// Whether the limit was exceeded. Then no more records are captured.

@@ -114,8 +114,8 @@ impl<const HAS_VALUES: bool> Leaf<HAS_VALUES> {
     pub fn find_tag(&self, hash: u64, mut is_it: impl FnMut(usize) -> bool) -> Option<usize> {
         const LOW: u64 = 0x0101_0101_0101_0101;
         let wanted = LOW * u64::from(tag_of(hash));
-        for (number, tags) in self.bytes[..self.slots as usize].chunks_exact(SLOTS_STEP).enumerate() {
-            let differing = u64::from_le_bytes(tags.try_into().expect("chunks have this length")) ^ wanted;
+        for (number, tags) in self.bytes[..self.slots as usize].as_chunks::<SLOTS_STEP>().0.iter().enumerate() {
+            let differing = u64::from_le_bytes(*tags) ^ wanted;
             // The high bit of each byte that is zero. The byte above a zero byte may be marked by mistake, but then its
             // key differs.
             let mut zeros = differing.wrapping_sub(LOW) & !differing & (LOW << 7);

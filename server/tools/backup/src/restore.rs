@@ -377,12 +377,18 @@ impl Restore<'_> {
     fn set_rule(&mut self, rule: &[Vec<u8>]) -> Result<(), BackupError> {
         let Some((prefix, fields)) = rule.split_first() else { return Ok(()) };
         let mut fields: Vec<&[u8]> = fields.iter().map(Vec::as_slice).collect();
-        if let Some(at) = fields.chunks_exact(2).position(|field| field[0] == b"sites")
+        if let Some(at) = fields.as_chunks::<2>().0.iter().position(|field| field[0] == b"sites")
             && !has_site(self.nodes)
         {
             fields[2 * at + 1] = b"local";
-            fields =
-                fields.chunks_exact(2).filter(|field| !field[0].starts_with(b"site-")).flatten().copied().collect();
+            fields = fields
+                .as_chunks::<2>()
+                .0
+                .iter()
+                .filter(|field| !field[0].starts_with(b"site-"))
+                .flatten()
+                .copied()
+                .collect();
             let prefix = prefix.escape_ascii();
             self.summary
                 .warnings

@@ -73,7 +73,7 @@ pub fn optional<T>(result: Result<T, impl Into<ImportError>>) -> Result<Option<T
 
 /// The value of a field in a reply that alternates names and values.
 pub fn field<'a>(pairs: &'a Reply, name: &str) -> Option<&'a Reply> {
-    let pair = pairs.as_slice()?.chunks_exact(2).find(|pair| pair[0].as_bytes() == Some(name.as_bytes()))?;
+    let pair = pairs.as_slice()?.as_chunks::<2>().0.iter().find(|pair| pair[0].as_bytes() == Some(name.as_bytes()))?;
     Some(&pair[1])
 }
 

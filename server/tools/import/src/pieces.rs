@@ -164,9 +164,11 @@ impl Piece {
 
     /// The fields of a hash with their values and expiries, without those that have just expired.
     fn fields(&self) -> impl Iterator<Item = (&[u8], &[u8], Option<i64>)> {
-        self.words.chunks_exact(2).enumerate().filter_map(|(at, pair)| match self.expiries_ms.get(at).copied() {
-            Some(-2) => None,
-            expiry_ms => Some((&pair[0][..], &pair[1][..], expiry_ms.filter(|time| *time >= 0))),
+        self.words.as_chunks::<2>().0.iter().enumerate().filter_map(|(at, pair)| {
+            match self.expiries_ms.get(at).copied() {
+                Some(-2) => None,
+                expiry_ms => Some((&pair[0][..], &pair[1][..], expiry_ms.filter(|time| *time >= 0))),
+            }
         })
     }
 
@@ -205,7 +207,7 @@ impl Piece {
                 }
             }
             ValueType::SortedSet => {
-                for pair in self.words.chunks_exact(2) {
+                for pair in self.words.as_chunks::<2>().0 {
                     digest.lasting.add_scored(&pair[0], parse_f64(&pair[1]).unwrap_or(f64::NAN));
                 }
             }

@@ -454,7 +454,7 @@ impl<'a> FaultRun<'a> {
 
     fn cut_off(&mut self) -> String {
         let node = self.any_node();
-        let clients = Some(self.network.clients()).filter(|_| self.random.percent(30));
+        let clients = self.random.percent(30).then(|| self.network.clients());
         Self::others(node).chain(clients).for_each(|other| self.network.set_both(node, other, Route::CUT));
         format!("{node}{}", if clients.is_some() { ", also from clients" } else { "" })
     }
@@ -509,7 +509,8 @@ impl<'a> FaultRun<'a> {
 
     /// Sets all links, or those of one node, to clients as well.
     fn set_many(&mut self, route: Route) -> String {
-        let one = Some(self.any_node()).filter(|_| self.random.percent(60));
+        let node = self.any_node();
+        let one = self.random.percent(60).then_some(node);
         for from in 0..=NODES {
             let is_concerned = |to: &usize| *to != from && one.is_none_or(|one| one == from || one == *to);
             (0..=NODES).filter(is_concerned).for_each(|to| self.network.set(from, to, route));

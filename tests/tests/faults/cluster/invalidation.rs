@@ -48,7 +48,7 @@ fn number(reply: &Reply) -> Option<u64> {
 
 /// A field of the map that `CACHE.GET` answers.
 fn field<'a>(reply: &'a Reply, name: &str) -> Option<&'a Reply> {
-    let mut pairs = reply.as_slice()?.chunks_exact(2);
+    let mut pairs = reply.as_slice()?.as_chunks::<2>().0.iter();
     pairs.find(|pair| pair[0].as_bytes() == Some(name.as_bytes())).map(|pair| &pair[1])
 }
 

@@ -39,7 +39,7 @@ fn a_key_that_the_text_protocol_cannot_name_is_reported_and_the_others_arrive() 
     let key = format!("a {}", "k".repeat(188));
     // A SET of the binary protocol: the header, eight bytes for flags and TTL, the key and the value.
     let mut request = vec![0x80, 1, 0, 190, 8, 0, 0, 0, 0, 0, 0, 199];
-    request.extend([0; 20].into_iter().chain(key.bytes()).chain([b'v']));
+    request.extend([0; 20].into_iter().chain(key.bytes()).chain(*b"v"));
     let mut binary = TcpStream::connect(server.address()).unwrap();
     binary.write_all(&request).unwrap();
     binary.read_exact(&mut [0; 24]).unwrap();

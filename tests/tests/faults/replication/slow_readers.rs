@@ -36,7 +36,7 @@ fn primary() -> Node {
 /// Expects an intact RDB file: its checksum matches the bytes before it.
 #[track_caller]
 fn check_snapshot(snapshot: &[u8]) {
-    assert!(snapshot.starts_with(b"REDIS"), "it begins with {:?}", &snapshot[..snapshot.len().min(9)].escape_ascii());
+    assert!(snapshot.starts_with(b"REDIS"), "it begins with {:?}", snapshot[..snapshot.len().min(9)].escape_ascii());
     let (body, sum) = snapshot.split_last_chunk::<8>().expect("it is longer than its checksum");
     assert!(snapshot.len() > VALUES * VALUE_BYTES, "{} bytes", snapshot.len());
     assert_eq!(crc64(0, body), u64::from_le_bytes(*sum), "the snapshot's checksum");

@@ -6,7 +6,7 @@
 //! ```
 
 use crate::consensus::limits::MESSAGE_BYTES_MAX;
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
 /// The maximum length of a message: a Raft message and its type.

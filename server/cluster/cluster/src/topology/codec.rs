@@ -61,7 +61,7 @@ pub fn encode_change(change: &TopologyChange) -> Vec<u8> {
             to.byte(0).id(cluster).number(*first).byte(*replicas_wanted);
         }
         TopologyChange::Join { node, number, facts } => {
-            to.byte(1).id(node).number(number.map_or(0, |number| number));
+            to.byte(1).id(node).number(number.unwrap_or(0));
             write_facts(&mut to, facts, version);
         }
         TopologyChange::NewShard { primary, replicas } => {

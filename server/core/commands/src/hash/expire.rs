@@ -156,7 +156,9 @@ fn expire(cx: &mut Ctx<'_>, args: &mut Args<'_>, unit: TimeUnit, base_ms: Option
         };
         set += usize::from(reply == UPDATED);
         deleted += usize::from(reply == DELETED);
-        changed.extend(Some(field).filter(|_| is_noted && (reply == UPDATED || reply == DELETED)));
+        if is_noted && (reply == UPDATED || reply == DELETED) {
+            changed.push(field);
+        }
         cx.reply.int(reply);
     }
     let is_now_empty = hash.len_at(now) == 0;
@@ -258,7 +260,9 @@ fn hpersist(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
             Some(Some(_)) => {
                 hash.set_expiry(field, None);
                 persisted += 1;
-                changed.extend(Some(field).filter(|_| is_noted));
+                if is_noted {
+                    changed.push(field);
+                }
                 UPDATED
             }
         };

@@ -35,7 +35,9 @@ fn hgetdel(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         if reply_value(cx.reply, &hash, field, now) {
             hash.remove(field);
             deleted += 1;
-            deleted_fields.extend(Some(field).filter(|_| is_noted));
+            if is_noted {
+                deleted_fields.push(field);
+            }
         }
     }
     let is_now_empty = hash.len_at(now) == 0;
@@ -102,7 +104,9 @@ fn hgetex(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         if !reply_value(cx.reply, &hash, field, now) {
             continue;
         }
-        touched.extend(Some(field).filter(|_| is_noted));
+        if is_noted {
+            touched.push(field);
+        }
         match change {
             FieldExpiryChange::Keep => {}
             FieldExpiryChange::Clear if hash.get(field, now).is_some_and(|entry| entry.expiry.is_none()) => {}
@@ -241,7 +245,9 @@ fn hsetex(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let mut cleared = Vec::new();
     let mut words = pairs.words();
     while let Some((field, value)) = words.next().zip(words.next()) {
-        cleared.extend(Some(field).filter(|_| remove_expired_field(&mut hash, field, now)));
+        if remove_expired_field(&mut hash, field, now) {
+            cleared.push(field);
+        }
         let expiry = if change.is_none() { ExpiryUpdate::Clear } else { ExpiryUpdate::Keep };
         hash.set(field, value, expiry, &limits);
         if let Some(FieldExpiryChange::At(time)) = change {

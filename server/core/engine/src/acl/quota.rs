@@ -94,7 +94,7 @@ impl UserQuota {
     pub fn admit_connection(&mut self) -> Result<(), ErrorReply> {
         let limit = self.limits.connections;
         let one_more = |count| (limit == 0 || count < limit).then_some(count + 1);
-        if !self.is_admitted && self.usage.connections.fetch_update(Relaxed, Relaxed, one_more).is_err() {
+        if !self.is_admitted && self.usage.connections.try_update(Relaxed, Relaxed, one_more).is_err() {
             self.usage.connections_refused.fetch_add(1, Relaxed);
             return Err(ErrorReply::UserConnections);
         }

@@ -32,8 +32,8 @@ impl PasswordHash {
         };
         let digits: &[u8; 64] = digits.try_into().map_err(|_| RuleError::PasswordHash)?;
         let mut hash = [0; 32];
-        for (byte, pair) in hash.iter_mut().zip(digits.chunks_exact(2)) {
-            *byte = value(pair[0])? << 4 | value(pair[1])?;
+        for (byte, &[high, low]) in hash.iter_mut().zip(digits.as_chunks().0) {
+            *byte = value(high)? << 4 | value(low)?;
         }
         Ok(PasswordHash(hash))
     }

@@ -38,7 +38,7 @@ pub fn admit_connection(rule: &Rule, guest_of: &mut Vec<ConnectionPermit>) -> Re
         return Ok(());
     }
     let one_more = |count| (count < limit).then_some(count + 1);
-    if counts.connections.fetch_update(Relaxed, Relaxed, one_more).is_ok() {
+    if counts.connections.try_update(Relaxed, Relaxed, one_more).is_ok() {
         guest_of.push(ConnectionPermit(Arc::clone(counts)));
         return Ok(());
     }

@@ -229,12 +229,12 @@ impl CopyTable {
     }
 
     fn reserve_key(&self) -> bool {
-        self.keys.fetch_update(Relaxed, Relaxed, |keys| (keys < KEYS_MAX).then_some(keys + 1)).is_ok()
+        self.keys.try_update(Relaxed, Relaxed, |keys| (keys < KEYS_MAX).then_some(keys + 1)).is_ok()
     }
 
     fn reserve_bytes(&self, bytes: u64) -> bool {
         let sum = |used: u64| used.checked_add(bytes).filter(|sum| *sum <= BYTES_MAX);
-        self.bytes.fetch_update(Relaxed, Relaxed, sum).is_ok()
+        self.bytes.try_update(Relaxed, Relaxed, sum).is_ok()
     }
 
     fn drop_copy(&self, hot: &mut HotKey) {

@@ -39,7 +39,7 @@ fn dump(object: &Object, compress: bool) -> Vec<u8> {
 
 /// Decodes hexadecimal digits.
 fn from_hex(digits: &str) -> Vec<u8> {
-    let pairs = digits.as_bytes().chunks_exact(2);
+    let pairs = digits.as_bytes().as_chunks::<2>().0.iter();
     pairs.map(|pair| u8::from_str_radix(str::from_utf8(pair).unwrap(), 16).unwrap()).collect()
 }
 

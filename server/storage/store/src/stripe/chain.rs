@@ -39,7 +39,7 @@ impl Stripe {
 
     fn rewrite_chain(&mut self, bytes: &[u8]) {
         let mut piece = self.chain;
-        for part in bytes.chunks_exact(PIECE_LEN) {
+        for part in bytes.as_chunks::<PIECE_LEN>().0 {
             let at = self.arena.at(piece);
             piece = pieces::next_prefetched(at, &self.arena);
             pieces::rewrite(at, part);

@@ -75,7 +75,7 @@ impl GridCell {
 /// Adds `by` to the number in the bits of `lane`. A changed number is truncated to the bits in `used`.
 fn moved(bits: u64, lane: u64, used: u64, by: i32) -> u64 {
     let mask = lane & used;
-    let one = mask & mask.wrapping_neg();
+    let one = mask.isolate_lowest_one();
     match by {
         // With all other bits set, a carry passes through them.
         1 => (bits | !mask).wrapping_add(one) & mask,

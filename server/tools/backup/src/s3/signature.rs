@@ -2,7 +2,7 @@
 //! and a calendar along, which would slow every build down.
 
 use super::S3Request;
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
 
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";

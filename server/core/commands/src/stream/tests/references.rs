@@ -92,6 +92,7 @@ fn invalid_lists_of_ids_are_rejected() {
 }
 
 #[test]
+#[expect(clippy::single_range_in_vec_init, reason = "these are lists of ranges")]
 fn trimming_can_release_references_or_spare_them() {
     for (acknowledged, trim, reply, left) in [
         (vec![], "MAXLEN ~ 120 DELREF", ":230", vec![231..=350]),

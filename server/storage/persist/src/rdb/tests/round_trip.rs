@@ -107,7 +107,7 @@ fn draw_stream(random: &mut Random, count: usize) -> Stream {
     for _ in 0..count {
         let words: Vec<_> =
             (0..2 * random.below(4)).map(|at| if at == 0 { b"f".to_vec() } else { word(random) }).collect();
-        let pairs = words.chunks_exact(2).map(|pair| (&pair[0][..], &pair[1][..]));
+        let pairs = words.as_chunks::<2>().0.iter().map(|pair| (&pair[0][..], &pair[1][..]));
         let ms = 1000 + random.below(50) as u64;
         if let Ok(id) = stream.log_mut().append(NewId::AutoSeq(ms), pairs, ms, limits) {
             ids.push(id);

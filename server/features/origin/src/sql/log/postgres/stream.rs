@@ -263,7 +263,7 @@ mod tests {
         assert_eq!(keepalive(&mut follower, 100), "[Progress(LogPosition(100))]");
         assert_eq!(keepalive(&mut follower, 100), "[]");
         let mut begin = vec![b'w'];
-        begin.extend([0; 24].into_iter().chain([b'B']).chain([0; 20]));
+        begin.extend([0; 24].into_iter().chain(*b"B").chain([0; 20]));
         follower.accept(b'd', &begin).unwrap();
         assert_eq!(keepalive(&mut follower, 200), "[]");
     }
