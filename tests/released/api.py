@@ -31,6 +31,11 @@ SIGNATURE = re.compile(
     r'<(pre) class="rust item-decl">(.*?)</pre>|<(h[34]) class="code-header">(.*?)</h[34]>', re.DOTALL
 )
 UNSTABLE_TRAIT = re.compile(r"\b(Freeze|UnsafeUnpin|StructuralPartialEq) for ")
+# rustdoc lists no implementations for other types on the page of a dependency's type. `released_bytes.rs` of the node's
+# tests has the compiler check these.
+UNLISTED = re.compile(
+    r"larder_client::resp::Bytes: impl (From|PartialEq|PartialOrd)<Bytes> for (&?\[u8\]|&?str|String|Vec<u8>)"
+)
 
 
 def document(folder):
@@ -39,8 +44,10 @@ def document(folder):
     flags = ["--edition=2024", "--cap-lints=allow", "--out-dir", folder]
     for message in map(json.loads, subprocess.check_output(build).splitlines()):
         for file in map(Path, message.get("filenames", [])):
-            if file.suffix == ".rlib" and (name := message["target"]["name"]) in LIBRARIES:
-                flags += ["--extern", f"{name}={file}", "-L", f"dependency={file.parent}"]
+            if file.suffix in (".rmeta", ".so"):
+                flags += ["-L", f"dependency={file.parent}"]
+            if file.suffix == ".rmeta" and (name := message["target"]["name"]) in LIBRARIES:
+                flags += ["--extern", f"{name}={file}"]
     (folder / "api.rs").write_text("".join(f"#[doc(inline)] pub use {name};" for name in LIBRARIES))
     subprocess.run(["rustdoc", folder / "api.rs", *flags], check=True)
     return folder / "api"
@@ -96,6 +103,9 @@ def node_api() -> set[str]:
 
 def incompatibilities(recorded: list[str], api: set[str]) -> list[str]:
     items = {line.split(": ")[0] for line in recorded}
+    # Versions of rustdoc differ in the order of these.
+    recorded = [line.replace("Sync + Send>", "Send + Sync>") for line in recorded if not UNLISTED.fullmatch(line)]
+    api = {line.replace("Sync + Send>", "Send + Sync>") for line in api}
     missing = [line for line in recorded if line not in api and ": requires " not in line]
     added = [line for line in sorted(api - set(recorded)) if ": requires " in line and line.split(": ")[0] in items]
     return [f"- {line}" for line in missing] + [f"+ {line}" for line in added]
