@@ -483,6 +483,7 @@ impl PrimaryLink<'_> {
         let mut failover_timeout = tokio::time::interval(if self.is_in_cluster { CHECK_EVERY } else { ACK_EVERY });
         failover_timeout.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let (mut last_received, mut silent_checks, mut acknowledged) = (Instant::now(), 0, Instant::now());
+        self.engine.replication.forget_dropped_slot();
         let mut checked_offset = offset;
         let mut probing: Option<RunningProbe<'_>> = None;
         let mut freed = MemoryReclaimer::default();

@@ -229,6 +229,7 @@ const REPLCONF: Command = Command {
 fn follow_statement(engine: &Engine, statement: &[u8]) {
     engine.import_record(statement, false);
     engine.replication.follow_provenance(statement);
+    engine.replication.follow_dropped_slot(statement);
     if engine.replication.follow_stream_end(statement) {
         // The last snapshots of all members have the same offset then.
         engine.saves.has_new_records.store(true, Relaxed);

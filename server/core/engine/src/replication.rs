@@ -11,6 +11,7 @@
 mod acks;
 mod aof_feed;
 mod completeness;
+mod dropped_slots;
 mod failover;
 mod handshake;
 mod info;
@@ -112,6 +113,8 @@ pub struct Replication {
     is_aof_write_deferred: AtomicBool,
     /// The thread that writes the append-only file.
     aof_thread: Mutex<Option<Thread>>,
+    /// The slot that the primary is clearing.
+    dropped_slot: Mutex<Option<u16>>,
     /// The settings `durability` and `durability-timeout`, and whether any connection has ever asked for more than
     /// `async`.
     durability: AtomicU8,
@@ -210,6 +213,7 @@ impl Default for Replication {
             disk_waiters: Mutex::default(),
             is_aof_write_deferred: AtomicBool::new(false),
             aof_thread: Mutex::default(),
+            dropped_slot: Mutex::default(),
             durability: AtomicU8::new(0),
             durability_timeout_ms: AtomicU64::new(1000),
             wants_durability: AtomicBool::new(false),

@@ -64,6 +64,9 @@ fn publish_event(engine: &Engine, name: &str, db: usize, key: &[u8]) {
     if !has_subscribers(engine) {
         return;
     }
+    if name == "del" && engine.store.is_replica() && engine.replication.is_dropping(slot::of(key).number()) {
+        return;
+    }
     let channels = engine.events.channels();
     let is_owner = || !engine.store.is_replica() && engine.cluster.view().is_in_own_shard(slot::of(key).number());
     let source = if !engine.cluster.is_on() || is_owner() { MessageSource::Here } else { MessageSource::Repeated };

@@ -89,12 +89,14 @@ pub fn delete_some_in_slot(engine: &Engine, slot: u16) -> bool {
     let context = context_with_expired_keys(engine);
     let Some(db) = engine.store.databases_in_slot(slot).pop() else { return false };
     let names = engine.store.some_keys_in_slot(db, slot, NAMES_AT_ONCE, context);
-    for name in &names {
-        let key = engine.store.key(name);
-        let mut keys = engine.store.lock_one(key.place.stripe(), db, context);
-        if keys.remove(key) {
-            engine.replication.record_delete(&engine.store, db, key);
+    engine.replication.drop_from_slot(slot, || {
+        for name in &names {
+            let key = engine.store.key(name);
+            let mut keys = engine.store.lock_one(key.place.stripe(), db, context);
+            if keys.remove(key) {
+                engine.replication.record_delete(&engine.store, db, key);
+            }
         }
-    }
+    });
     !names.is_empty()
 }

@@ -84,6 +84,30 @@ fn all_messages_arrive_once_after_a_failover_and_a_join() {
 }
 
 #[test]
+fn a_replica_reports_no_deletion_of_keys_that_have_moved() {
+    let _permit = side_by_side();
+    let mut faces = Faces::start(4, &[("--cluster-replicas", "1"), ("--notify-keyspace-events", "Eg")]);
+    let [(primary, replica), _] = faces.two_shards();
+    let mut writer = faces.plain(primary);
+    for number in 0..300 {
+        writer.check(&format!("SET key{number} 1"), "OK");
+    }
+    let mut listener = resp3(faces.cluster.client(replica));
+    listener.send("SUBSCRIBE __keyevent@0__:del");
+    listener.expect_matches("*subscribe*");
+    let before = faces.cluster.client(primary).int("DBSIZE");
+    faces.join();
+    faces.join();
+    wait_until_even(&faces.cluster, 3);
+    let primary = (0..6).find(|node| faces.cluster.replicas_of(*node).contains(&replica)).unwrap_or(replica);
+    wait_until("keys have left the replica", || faces.cluster.client(replica).int("DBSIZE") < before);
+    let key = faces.key_of(primary, "last");
+    writer.check(&format!("SET {key} 1"), "OK");
+    writer.check(&format!("DEL {key}"), "1");
+    assert_eq!(pushes(&mut listener, 1), [format!(r#"["message", "__keyevent@0__:del", "{key}"]"#)]);
+}
+
+#[test]
 fn the_subscribers_of_a_replica_do_not_depend_on_its_primary() {
     let _permit = side_by_side();
     let flags = [("--cluster-replicas", "1"), ("--routing", "redirect"), ("--cluster-node-timeout", "60000")];
