@@ -8,7 +8,8 @@
 // Commands sent: CLIENT SETINFO, DBSIZE, DEL, EXISTS, EXPIRE, GET, HELLO, MGET, SCAN, SET, TTL.
 const assert = require("node:assert");
 const { once } = require("node:events");
-const { RedisStore } = require("connect-redis");
+// The package exports only to `import`, which ignores NODE_PATH.
+const { RedisStore } = require(`${process.env.NODE_PATH}/connect-redis/dist/connect-redis.js`);
 const express = require("express");
 const session = require("express-session");
 const { createClient } = require("redis");
@@ -160,5 +161,5 @@ function fail(error) {
   process.exit(1);
 }
 
-module.exports = { site };
+module.exports = { RedisStore, site };
 if (require.main === module) main(Number(process.argv[2])).catch(fail);

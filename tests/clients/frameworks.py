@@ -172,6 +172,8 @@ class Application:
         for process in itertools.islice(itertools.cycle(self._processes), UNSET_READS):
             await process.call("read", key, 0, 0)
         case.waits = self._waits() - waits
+        # Reads in a row look like the queue of a full pool. Callers that follow within 10 ms would count as part of it.
+        await asyncio.sleep(0.1)
 
     def _waits(self) -> int:
         return int(self._node.execute_command("CACHE.STATS", self._rule_prefix)[self._rule_prefix]["waits"])

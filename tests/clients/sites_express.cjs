@@ -1,7 +1,6 @@
 // sites_express PORT [--no-resave]: the application of connect_redis_job with default settings, for sites.py.
-const { RedisStore } = require("connect-redis");
 const { createClient } = require("redis");
-const { site } = require("./connect_redis_job.cjs");
+const { RedisStore, site } = require("./connect_redis_job.cjs");
 
 // By default, express-session rewrites the session on every request. Without that, it only extends the TTL.
 const resave = process.argv[3] !== "--no-resave";

@@ -20,7 +20,7 @@ NODE_SCRIPT = Path(__file__).absolute().with_name("tls.cjs")
 
 # The `openssl` calls, in order: they create a CA, and a certificate for the node and for clients.
 CERTIFICATES = """
-req -x509 -newkey rsa:2048 -nodes -days 2 -subj /CN=authority -keyout ca.key -out ca.crt
+req -x509 -newkey rsa:2048 -nodes -days 2 -subj /CN=authority -addext keyUsage=keyCertSign -keyout ca.key -out ca.crt
 req -newkey rsa:2048 -nodes -subj /CN=localhost -keyout own.key -out own.csr
 x509 -req -days 2 -in own.csr -CA ca.crt -CAkey ca.key -CAcreateserial -extfile names -out own.crt
 """

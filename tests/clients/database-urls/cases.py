@@ -32,7 +32,7 @@ class Case:
 PG = "postgresql://app:pw@{primary}/shop"
 JDBC_PG = "jdbc:postgresql://{primary}/shop?user=app&password=pw"
 JDBC_MYSQL = "jdbc:mysql://{mariadb}/shop?user=app&password=pw"
-JDBC_MARIADB = "jdbc:mariadb://{mariadb}/shop?user=app&password=pw"
+JDBC_MARIADB = "jdbc:mariadb://{mariadb}/shop?sslMode=disable&user=app&password=pw"
 MYSQL = "mysql://app:pw@{mariadb}/shop"
 MYSQL2 = "mysql2://app:pw@{mariadb}/shop"
 
@@ -120,8 +120,8 @@ JDBC = [
     ),
     Case(JDBC_MYSQL + "&useSSL=false&allowPublicKeyRetrieval=true"),
     Case(JDBC_MARIADB),
-    Case("jdbc:mariadb://{mariadb}/shop?user=plus&password=a+b"),
-    Case("jdbc:mariadb://{dead},{mariadb}/shop?user=app&password=pw"),
+    Case("jdbc:mariadb://{mariadb}/shop?sslMode=disable&user=plus&password=a+b"),
+    Case("jdbc:mariadb://{dead},{mariadb}/shop?sslMode=disable&user=app&password=pw"),
     Case(JDBC_MARIADB + "&sessionVariables=div_precision_increment=7"),
 ]
 
