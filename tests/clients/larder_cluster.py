@@ -11,12 +11,15 @@ import signal
 import socket
 import time
 from collections.abc import Callable, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any, Self
 
 from children import Children, wait_for
 from connection import Connection, ReplyError
+
+# redis-cli expects the port for other nodes this far above the one for clients.
+BUS_PORT_OFFSET = 10000
 
 # The system may offer a port again until its server has started.
 _given_ports: set[int] = set()
@@ -30,6 +33,18 @@ def free_ports(count: int) -> list[int]:
             ports |= {probe.getsockname()[1]} - _given_ports
     _given_ports.update(ports)
     return list(ports)
+
+
+def free_port_with_bus() -> int:
+    """A free port, whose port for other nodes is free too."""
+    while True:
+        [port] = free_ports(1)
+        bus = port + BUS_PORT_OFFSET
+        with suppress(OSError, OverflowError), socket.socket() as probe:
+            probe.bind(("127.0.0.1", bus))
+            if bus not in _given_ports:
+                _given_ports.add(bus)
+                return port
 
 
 def count(slots: str) -> int:
@@ -159,10 +174,10 @@ class Cluster:
         self.nodes.append(node)
 
     def start_alone(self) -> None:
-        """Starts a node that knows no others. redis-cli expects its port for other nodes 10000 above the one for clients."""
-        port = next(port for port in iter(lambda: free_ports(1)[0], None) if port <= 55535)
+        """Starts a node that knows no others."""
+        port = free_port_with_bus()
         node = Node(self.children, self.binary, "--cluster-enabled", "yes", port=port)
-        node.bus = port + 10000
+        node.bus = port + BUS_PORT_OFFSET
         self.add(node)
 
     def join(self, *flags: object) -> None:
