@@ -56,19 +56,21 @@ class Framework:
     can_wait: bool = True
     # False if other traffic on its connection ends the waits.
     waits_in_traffic: bool = True
+    # True if a later caller may wait on the loader's connection. The server then releases it, to see if the pool is full.
+    has_pool: bool = False
 
 
 # shop.py uses these rules too.
 FRAMEWORKS = {
-    "django": Framework("py", 1, ":1:", f"{STALE} lease-wait-max 4s"),
-    "flask": Framework("py", 1, "flask_cache_", f"{STALE} lease-mget on"),
+    "django": Framework("py", 1, ":1:", f"{STALE} lease-wait-max 4s", has_pool=True),
+    "flask": Framework("py", 1, "flask_cache_", f"{STALE} lease-mget on", has_pool=True),
     # A thread that waits holds the only connection of its process, which the loader needs for its SET.
     "rails": Framework("rb", 4, "", SOFT, can_wait=False),
-    "rails-pool": Framework("rb", 4, "", SOFT),
+    "rails-pool": Framework("rb", 4, "", SOFT, has_pool=True),
     "laravel": Framework("php", CALLERS, "laravel_cache:", STALE),
     "symfony": Framework("php", CALLERS, "", f"{SOFT} lease-mget on"),
     "cache-manager": Framework("cjs", 10, "keyv:", SOFT, waits_in_traffic=False),
-    "redis-py": Framework("py", 1, "", STALE),
+    "redis-py": Framework("py", 1, "", STALE, has_pool=True),
     "ioredis": Framework("cjs", 1, "", STALE, waits_in_traffic=False),
     # Requests time out after 500 ms, before the load ends.
     "redis-rs": Framework("rs", 1, "", f"{STALE} lease-wait-max 400ms", can_wait=False),
@@ -93,7 +95,8 @@ class Case:
         framework = FRAMEWORKS[self.framework]
         can_wait = framework.can_wait and (framework.waits_in_traffic or not self.traffic)
         is_judged = self.key != "missing" or (IS_LONG and can_wait)
-        return is_judged and max(self.loads, self.waits) > GOALS[self.key]
+        probes = int(framework.has_pool and self.key == "missing" and self.spread)
+        return is_judged and max(self.loads, self.waits) > GOALS[self.key] + probes
 
     def __str__(self) -> str:
         if self.key == "never set":
