@@ -162,6 +162,7 @@ fn node(engine: &Engine, fields: &InfoFields) -> Value {
         "policy": fields.text("maxmemory_policy"),
         "memory": engine.store.used_bytes(),
         "memory_max": engine.store.memory_max(),
+        "memory_held_back": number("larder_memory_held_back_bytes"),
         "compression_saved": number("larder_compression_saved_bytes"),
         "resident": number("used_memory_rss"),
         "clients_max": number("maxclients"),

@@ -5,6 +5,7 @@ use larder_engine::Engine;
 use larder_observe::histogram::Distribution;
 use larder_observe::trouble::Trouble;
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 /// How often a sample is taken.
@@ -62,6 +63,7 @@ struct Counters {
     output_bytes: u64,
     first_loads: u64,
     duplicate_loads: u64,
+    replica_write_delays: u64,
     latency: Distribution,
     failures: Failures,
     /// The statistics of each origin, by its name.
@@ -82,6 +84,7 @@ impl Counters {
             output_bytes: traffic.output_bytes,
             first_loads: engine.store.activity.first_loads.get(),
             duplicate_loads: engine.store.activity.duplicate_loads.get(),
+            replica_write_delays: engine.stats.replica_write_delays.load(Relaxed),
             latency: engine.stats.total_latency(),
             failures: Failures::of_requests(engine),
             origins: engine.features.loader.iter().flat_map(|loader| loader.stats()).collect(),
@@ -153,16 +156,22 @@ impl History {
         }
     }
 
-    /// The trouble if a notable share of recent requests has failed, and that of each origin whose recent loads have.
-    pub(super) fn recent_trouble(&self, engine: &Engine) -> (Option<Trouble>, Vec<Trouble>) {
-        let Some(earlier) = self.recent.front() else { return (None, Vec::new()) };
+    /// The trouble of recent requests, which failed or were delayed, and that of each origin whose recent loads failed.
+    pub(super) fn recent_trouble(&self, engine: &Engine) -> (Vec<Trouble>, Vec<Trouble>) {
+        let Some(earlier) = self.recent.front() else { return (Vec::new(), Vec::new()) };
         let now = Counters::read(engine);
         let seconds = now.steady_ms.saturating_sub(earlier.steady_ms).div_ceil(1000);
+        let mut of_requests = Vec::from_iter(now.failures.since(&earlier.failures).trouble("requests", seconds));
+        let delays = now.replica_write_delays.saturating_sub(earlier.replica_write_delays);
+        if delays > 0 {
+            let detail = format!("Delays in the last {seconds} s: {delays}. The log names the replica.");
+            of_requests.push(Trouble::new("writes wait for a slow replica", detail));
+        }
         let origins = now.origins_since(earlier);
         let of_loads = origins
             .iter()
             .filter_map(|(name, stats)| Failures::of_loads(stats).trouble(&format!("loads from {name}"), seconds));
-        (now.failures.since(&earlier.failures).trouble("requests", seconds), of_loads.collect())
+        (of_requests, of_loads.collect())
     }
 
     /// The samples after the one with this number, or all if that was in an earlier run of the node.

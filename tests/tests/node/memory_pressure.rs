@@ -1,6 +1,7 @@
 //! Resident memory stays near `maxmemory` when the sizes of values change, and a value that cannot fit evicts nothing.
 
 use larder_client::resp::Reply;
+use larder_tests::http::{get, start_with_admin_port};
 use larder_tests::load::{peak_bytes, requests, resident_bytes};
 use larder_tests::memcached::MemcachedClient;
 use larder_tests::{Launch, Node, TestClient, free_address, wait_until};
@@ -123,7 +124,7 @@ fn values_among_scripts_and_ttls_keep_most_of_the_memory() {
     if Node::larder().is_none() {
         return;
     }
-    let mut node = Node::start_with(&[("--maxmemory", "64mb"), ("--workers", "1")]);
+    let (mut node, admin) = start_with_admin_port(&[("--maxmemory", "64mb"), ("--workers", "1")]);
     for len in [1_400, 900, 600, 420, 300] {
         let value = "v".repeat(len);
         let keys: Vec<String> = (0..LIMIT / len / 2).map(|number| format!("{len}:{number}")).collect();
@@ -139,6 +140,8 @@ fn values_among_scripts_and_ttls_keep_most_of_the_memory() {
     assert!(used > LIMIT / 4 * 3, "only {} MiB are used", used >> 20);
     let held_back = node.info_number("larder_memory_held_back_bytes") as usize;
     assert!(held_back > 0 && used + held_back > LIMIT / 10 * 9, "{used} and {held_back}");
+    let details: serde_json::Value = serde_json::from_str(&get(admin, "/data/details").body).unwrap();
+    assert!(details["node"]["memory_held_back"].as_f64() > Some(0.0), "{}", details["node"]);
 }
 
 #[test]

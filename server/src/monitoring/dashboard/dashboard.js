@@ -482,7 +482,8 @@ function showNode({ node, health, trouble, replication }) {
   const whenFull = node.policy === 'noeviction' ? 'writes are refused' : 'keys are evicted';
   const limit = node.memory_max ? ` of ${bytes(node.memory_max)}; when full, ${whenFull}` : ', without a limit';
   const saved = node.compression_saved ? `; compression saves ${bytes(node.compression_saved)}` : '';
-  PLOTS.memory.series[0].note.textContent = limit + saved;
+  const heldBack = node.memory_held_back ? `; ${bytes(node.memory_held_back)} held back for overhead` : '';
+  PLOTS.memory.series[0].note.textContent = limit + heldBack + saved;
   PLOTS.clients.series[0].note.textContent = ` of ${count(node.clients_max)}, ${count(node.blocked_clients)} blocked`;
   const problems = [...health.problems, ...(health.warnings ?? [])].map((problem) => problem.text);
   const titles = health.problems.length > 0 ? ['not ready'] : problems.map((text) => text.split(/[,;:]/)[0]);

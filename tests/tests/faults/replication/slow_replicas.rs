@@ -2,6 +2,7 @@
 
 use larder_tests::chain::{Resyncs, ServerKind, follow, settle};
 use larder_tests::digest::check_same_data;
+use larder_tests::http::{get, start_with_admin_port};
 use larder_tests::load::requests;
 use larder_tests::{Node, wait_until};
 use std::io::{Read, Write};
@@ -37,7 +38,10 @@ fn slow_link(primary: SocketAddr) -> SocketAddr {
 }
 
 fn slow_pair(delay_max: &str) -> (Node, Node) {
-    let mut primary = ServerKind::Larder.start(&[("--repl-write-delay-max", delay_max)]);
+    with_slow_replica(ServerKind::Larder.start(&[("--repl-write-delay-max", delay_max)]))
+}
+
+fn with_slow_replica(mut primary: Node) -> (Node, Node) {
     let limit = format!("replica {} 0 0", LIMIT_VALUES * VALUE_BYTES);
     primary.call_words(&["CONFIG", "SET", "client-output-buffer-limit", &limit]);
     let mut replica = ServerKind::Larder.start(&[]);
@@ -71,6 +75,19 @@ fn a_slow_replica_stays_connected_and_gets_everything() {
     assert_eq!(check_same_data(&[&primary, &replica]), 100);
     assert_eq!(Resyncs::of(&mut primary).full, 1);
     assert!(primary.log().contains("writes wait for a slow replica (repl-write-delay-max)"));
+}
+
+#[test]
+fn the_dashboard_names_a_slow_replica_as_trouble() {
+    let (primary, admin) = start_with_admin_port(&[("--repl-write-delay-max", "10s")]);
+    let (mut primary, _replica) = with_slow_replica(primary);
+    let is_named = || get(admin, "/data/details").body.contains("writes wait for a slow replica");
+    assert!(!is_named());
+    wait_until("the dashboard names the trouble", || {
+        write_values(&mut primary, LIMIT_VALUES / 4);
+        is_named()
+    });
+    assert!(primary.info_number("larder_replica_write_delays") > 0);
 }
 
 #[test]
