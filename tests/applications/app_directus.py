@@ -1,7 +1,6 @@
 """Directus on PostgreSQL, in two processes that share a Redis cache with automatic purging."""
 
 import json
-import os
 from pathlib import Path
 from typing import Any
 
@@ -20,10 +19,10 @@ from databases import PostgreSQL
 from larder_cluster import Node, free_ports
 from web import HOST, Session, Web
 
-VERSION = "11.16.1"
-NODE = "nodejs=22"
+# Without a licence key, version 12 reports to its maker over the internet, whatever TELEMETRY says.
+VERSION = "11.17.4"
 # The sandbox for extensions and flows, which the site does not use. Unlike Directus's choice, it needs no compiler.
-ISOLATED_VM = "6.1.2"
+ISOLATED_VM = "7.0.3"
 PROCESSES = 2
 START_SECONDS_MAX = 180
 # The same in every installation.
@@ -31,11 +30,9 @@ PUBLIC_POLICY = "abf8a154-5b1c-4a46-ac9c-7300570f4f17"
 
 
 def install_packages(folder: Path) -> None:
-    node = install.conda_program(folder / "node/bin/node", NODE)
     package = {"private": True, "dependencies": {"directus": VERSION}, "overrides": {"isolated-vm": ISOLATED_VM}}
     (folder / "package.json").write_text(json.dumps(package))
-    path = f"PATH={node.parent}{os.pathsep}{os.environ['PATH']}"
-    install.run("env", path, "npm", "install", "--ignore-scripts", "--no-audit", "--no-fund", folder=folder)
+    install.run("npm", "install", "--ignore-scripts", "--no-audit", "--no-fund", folder=folder)
 
 
 class Directus(Application):
@@ -44,7 +41,7 @@ class Directus(Application):
     missing_status = 403
 
     def create(self) -> None:
-        self._installed = install.once("directus", [f"directus@{VERSION}", ISOLATED_VM, NODE], install_packages)
+        self._installed = install.once("directus", [f"directus@{VERSION}", ISOLATED_VM], install_packages)
         for name in ("extensions", "uploads"):
             (self.folder / name).mkdir(parents=True)
         administrator = {"ADMIN_EMAIL": f"{EDITOR}@example.com", "ADMIN_PASSWORD": PASSWORD}
@@ -101,7 +98,7 @@ class Directus(Application):
         variables = [f"{name}={value}" for name, value in (common | settings).items()]
         # The program `directus` runs this file after asking the network for updates.
         program = self._installed / "node_modules/@directus/api/dist/cli/run.js"
-        return ["env", f"--chdir={self.folder}", *variables, self._installed / "node/bin/node", program, verb]
+        return ["env", f"--chdir={self.folder}", *variables, "node", program, verb]
 
     def path(self, page: int) -> str:
         return f"/items/articles/{page}"

@@ -28,15 +28,13 @@ from larder_cluster import free_ports
 from web import Session, Web
 
 PACKAGES = [
-    "wagtail==7.2.3",
-    "wagtail-cache==3.0.0",
+    "wagtail==8.1.1",
+    "wagtail-cache==3.1.0",
     "django-cachalot==2.9.1",
-    "Django==5.2.19",
-    # Version 0.9 fails on early releases of Python 3.11.
-    "django-tasks==0.8.1",
-    "redis==8.1.0",
+    "Django==6.1.4",
+    "redis==8.2.1",
     "psycopg[binary]==3.3.11",
-    "gunicorn==23.0.0",
+    "gunicorn==27.0.1",
 ]
 PROCESSES = 2
 # Django accepts any token that a form and a cookie agree on.
@@ -116,7 +114,7 @@ class Wagtail(Application):
         return {"Cookie": f"{response.cookies}; {csrf}"}
 
     def is_logged_in(self, session: Session) -> bool:
-        return self.web.get("/admin/api/main/documents/", session).expect(200, 302).status == 200
+        return self.web.get("/admin/tag-autocomplete/", session).expect(200, 302).status == 200
 
     def save(self, editor: Session, page: int, text: str) -> None:
         fields = {

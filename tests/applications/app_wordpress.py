@@ -25,7 +25,7 @@ from web import HOST, Session, Web
 
 # Debian replaces its packages with each security update, so only the release is pinned.
 PACKAGES = ["wordpress=6.1.*", "wordpress-theme-twentytwentyone=6.1.*"]
-PLUGIN = "redis-cache.2.6.3"
+PLUGIN = "redis-cache.3.1.2"
 PLUGIN_URL = f"https://downloads.wordpress.org/plugin/{PLUGIN}.zip"
 # Its own posts and pages have lower ids.
 POST_ID_BASE = 100
