@@ -132,6 +132,7 @@ fn wait_for_replacement(engine: &Engine) {
         }
         let must_wait = match departure {
             _ if is_moving_slots || is_catching_up => true,
+            _ if catch_up.awaits_progress(engine, Instant::now()) && start.elapsed() < timeout => true,
             // After an election, the new leader has to find out first which nodes are alive.
             None if cluster.is_departure_expected() => start.elapsed() < timeout.max(ANSWER_MAX),
             None => start.elapsed() < ANSWER_MAX,

@@ -5,7 +5,8 @@
 use crate::cluster::load::StopOnDrop;
 use crate::cluster::under_load;
 use larder_tests::cluster::{
-    AttemptResult, Cluster, ClusterClient, Network, NodeLine, Route, SHORT_NODE_TIMEOUT, WAIT_MAX, on_a_network,
+    AttemptResult, Cluster, ClusterClient, ClusterStatus, Network, NodeLine, Route, SHORT_NODE_TIMEOUT, WAIT_MAX,
+    on_a_network,
 };
 use larder_tests::small_disk::{SmallDisk, with_small_disks};
 use std::sync::atomic::Ordering::Relaxed;
@@ -322,6 +323,17 @@ fn full_resyncs(cluster: &Cluster) -> Vec<String> {
 #[test]
 #[ignore = "a variation; tests/long runs it"]
 fn a_primary_that_stops_waits_for_a_replica_that_is_seconds_behind() {
+    check_stop_with_slow_replicas(50, |_| true);
+}
+
+#[test]
+#[ignore = "a variation; tests/long runs it"]
+fn a_primary_that_stops_waits_for_a_replica_that_is_out_of_sync() {
+    check_stop_with_slow_replicas(200, |status| status.in_sync.len() == 1);
+}
+
+/// Writes values of 64 KiB over slow links, and stops the primary once its view of the cluster satisfies the condition.
+fn check_stop_with_slow_replicas(values: usize, condition: fn(&ClusterStatus) -> bool) {
     let _permit = under_load();
     on_a_network(3, |network| {
         let mut cluster = start_on(network, &[("--cluster-replicas", "2"), ("--shutdown-timeout", "50")]);
@@ -330,10 +342,13 @@ fn a_primary_that_stops_waits_for_a_replica_that_is_seconds_behind() {
         // TCP then passes less than a megabyte a second.
         network.set_between_nodes(Route::slow(Duration::from_millis(150)));
         let value = "v".repeat(64 << 10);
-        for _ in 0..50 {
+        for _ in 0..values {
             client.call_words(&["SET", "key", &value]);
         }
         client.check("SET key last", "OK");
+        cluster.wait_until("the replicas are that far behind", |cluster| {
+            cluster.status_of(primary).is_some_and(|status| condition(&status))
+        });
         cluster.stop(primary);
         let log = cluster.log(primary);
         assert!(log.contains("now a replica"), "it has not handed its shard over");

@@ -1,7 +1,7 @@
 //! Lets a slow replica catch up with a primary that stops.
 //!
 //! Under load, such a replica stays too far behind for a hand-over, and would be promoted without the last writes. So writes
-//! are held until it has them all. A replica that has made no progress since the stop began delays nothing.
+//! are held until it has them all. A replica that has made no progress since the stop began delays no write.
 
 use larder_engine::Engine;
 use std::time::{Duration, Instant};
@@ -30,6 +30,13 @@ impl CatchUp {
             engine.replication.request_acks();
         }
         CatchUp { start, first_end, acked: acked.unwrap_or(0), progress_at: None, holds_writes: false }
+    }
+
+    /// Whether the replicas lack writes from before the stop, and have not had the time to show progress. If none is in sync,
+    /// there is no hand-over to wait for, and one would be promoted without those writes.
+    pub fn awaits_progress(&self, engine: &Engine, now: Instant) -> bool {
+        let is_behind = highest_ack(engine).is_some_and(|acked| acked < self.first_end);
+        engine.cluster.view().is_primary && is_behind && now < self.start + PROGRESS_VALID
     }
 
     /// Holds writes if that is needed. Returns whether the stop should wait for a replica that is catching up.
