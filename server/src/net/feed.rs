@@ -373,7 +373,8 @@ impl ReplicaSender<'_> {
         }
         let number = number.ok_or(ReplicaError::EmptySnapshot)?;
         if handshake.supports_eof && !handshake.wants_snapshot_only {
-            self.await_first_ack(reader).await?;
+            // On a slow link, the end of the snapshot stays in the socket for seconds.
+            watch_write(self.engine, number, self.queue, self.await_first_ack(reader)).await?;
         }
         self.engine.replication.set_phase(number, ReplicaPhase::Online);
         Ok(number)

@@ -18,8 +18,10 @@ const VALUE_TIME: Duration = Duration::from_millis(4);
 /// The stream that the primary keeps for a replica, in values.
 const LIMIT_VALUES: usize = 1024;
 
-/// Listens for one replica, and passes it the primary's bytes slowly.
-fn slow_link(primary: SocketAddr) -> SocketAddr {
+const PIPELINE_VALUES: usize = 16;
+
+/// Listens for one replica, and passes it one value of the primary's bytes in each `value_time`.
+fn slow_link(primary: SocketAddr, value_time: Duration) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let address = listener.local_addr().expect("it has an address");
     thread::spawn(move || -> io::Result<()> {
@@ -30,7 +32,7 @@ fn slow_link(primary: SocketAddr) -> SocketAddr {
         let mut piece = vec![0; VALUE_BYTES];
         while let Ok(len @ 1..) = primary.read(&mut piece) {
             replica.write_all(&piece[..len])?;
-            thread::sleep(VALUE_TIME);
+            thread::sleep(value_time);
         }
         replica.shutdown(Shutdown::Both)
     });
@@ -45,15 +47,20 @@ fn with_slow_replica(mut primary: Node) -> (Node, Node) {
     let limit = format!("replica {} 0 0", LIMIT_VALUES * VALUE_BYTES);
     primary.call_words(&["CONFIG", "SET", "client-output-buffer-limit", &limit]);
     let mut replica = ServerKind::Larder.start(&[]);
-    follow(&mut replica, slow_link(primary.address()));
+    follow(&mut replica, slow_link(primary.address(), VALUE_TIME));
     settle(&mut [&mut primary, &mut replica]);
     (primary, replica)
 }
 
+/// Writes in short pipelines. On a busy machine, single requests would be slower than the link.
 fn write_values(primary: &mut Node, count: usize) {
-    for number in 0..count {
-        let value = vec![number as u8; VALUE_BYTES];
-        primary.call_words(&[b"SET", (number % 100).to_string().as_bytes(), &value]);
+    let numbers = Vec::from_iter(0..count);
+    let set = |number: usize| vec![b"SET".to_vec(), (number % 100).to_string().into(), vec![number as u8; VALUE_BYTES]];
+    for batch in numbers.chunks(PIPELINE_VALUES) {
+        primary.send_raw(requests(batch.len(), |at| set(batch[at])));
+        for _ in batch {
+            primary.expect("OK");
+        }
     }
 }
 
@@ -75,6 +82,23 @@ fn a_slow_replica_stays_connected_and_gets_everything() {
     assert_eq!(check_same_data(&[&primary, &replica]), 100);
     assert_eq!(Resyncs::of(&mut primary).full, 1);
     assert!(primary.log().contains("writes wait for a slow replica (repl-write-delay-max)"));
+}
+
+#[test]
+#[ignore = "a variation; tests/long runs it"]
+fn writes_wait_while_the_end_of_a_snapshot_is_in_the_socket() {
+    let mut primary = ServerKind::Larder.start(&[("--repl-write-delay-max", "10s"), ("--rdbcompression", "no")]);
+    primary.call_words(&["CONFIG", "SET", "client-output-buffer-limit", "replica 8mb 0 0"]);
+    write_values(&mut primary, 100);
+    let mut replica = ServerKind::Larder.start(&[]);
+    follow(&mut replica, slow_link(primary.address(), 16 * VALUE_TIME));
+    wait_until("the replica has loaded the snapshot", || {
+        write_values(&mut primary, 2);
+        assert_eq!(primary.info_number("client_output_buffer_limit_disconnections"), 0);
+        thread::sleep(8 * VALUE_TIME);
+        replica.info("master_link_status").is_some_and(|status| status == "up")
+    });
+    assert!(primary.info_number("larder_replica_write_delays") > 0);
 }
 
 #[test]
