@@ -84,6 +84,21 @@ pub fn is_left_out(step: &ScriptStep) -> bool {
     })
 }
 
+/// A reply of `CLIENT INFO` or `CLIENT LIST` without the flag `d`, since only a watched key's own node knows of its change.
+/// Other replies stay as they are.
+pub fn without_watch_flag(words: &Words, reply: Reply) -> Reply {
+    let Some(text) = reply.as_bytes().filter(|text| is(words, "CLIENT") && contains(text, b" flags=")) else {
+        return reply;
+    };
+    let clean = |field: &str| match field.strip_prefix("flags=") {
+        Some("d") => "flags=N".to_owned(),
+        Some(flags) => format!("flags={}", flags.replace('d', "")),
+        None => field.to_owned(),
+    };
+    let fields: Vec<String> = String::from_utf8_lossy(text).split(' ').map(clean).collect();
+    Reply::Bulk(fields.join(" ").into_bytes().into())
+}
+
 fn contains(text: &[u8], part: &[u8]) -> bool {
     text.windows(part.len()).any(|window| window == part)
 }

@@ -239,7 +239,7 @@ impl Servers {
             self.theirs.send(client, requests);
         }
         for words in requests {
-            let ours = self.ours.receive(client);
+            let mut ours = self.ours.receive(client);
             if self.shards.is_some() {
                 if intended::count(ours.as_ref().and_then(forwarded::refusal)) {
                     self.imitate_refusal(client, words);
@@ -247,7 +247,11 @@ impl Servers {
                 }
                 self.theirs.send(client, std::slice::from_ref(words));
             }
-            let theirs = self.theirs.receive(client);
+            let mut theirs = self.theirs.receive(client);
+            if self.shards.is_some() {
+                ours = ours.map(|reply| forwarded::without_watch_flag(words, reply));
+                theirs = theirs.map(|reply| forwarded::without_watch_flag(words, reply));
+            }
             let (Some(ours), Some(theirs)) = (&ours, &theirs) else {
                 let text = |reply: Option<Reply>| reply.map_or_else(|| "(no reply)".to_owned(), |reply| render(&reply));
                 return Some(Mismatch { words: words.clone(), ours: text(ours), theirs: text(theirs) });
