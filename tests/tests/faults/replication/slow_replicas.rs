@@ -91,11 +91,14 @@ fn writes_wait_while_the_end_of_a_snapshot_is_in_the_socket() {
     primary.call_words(&["CONFIG", "SET", "client-output-buffer-limit", "replica 8mb 0 0"]);
     write_values(&mut primary, 100);
     let mut replica = ServerKind::Larder.start(&[]);
-    follow(&mut replica, slow_link(primary.address(), 16 * VALUE_TIME));
+    follow(&mut replica, slow_link(primary.address(), 40 * VALUE_TIME));
     wait_until("the replica has loaded the snapshot", || {
-        write_values(&mut primary, 2);
+        // Ten times as fast as the link.
+        for _ in 0..10 {
+            write_values(&mut primary, 1);
+            thread::sleep(4 * VALUE_TIME);
+        }
         assert_eq!(primary.info_number("client_output_buffer_limit_disconnections"), 0);
-        thread::sleep(8 * VALUE_TIME);
         replica.info("master_link_status").is_some_and(|status| status == "up")
     });
     assert!(primary.info_number("larder_replica_write_delays") > 0);
