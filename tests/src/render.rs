@@ -13,7 +13,7 @@
 //! | boolean | `true` |
 //! | big number | `(123` |
 //! | verbatim text | `txt:` or `mkd:` and the text |
-//! | attributes | `|{"ttl": 1} ` before the reply that they belong to |
+//! | attributes | `\|{"ttl": 1} ` before the reply that they belong to |
 //!
 //! Bytes other than printable ASCII are written as `\xHH`, `\n`, `\r` or `\t`, and a backslash is doubled.
 
