@@ -6,7 +6,7 @@
 //!
 //! Readers keep the cache full all the time. Each round changes the database, syncs, reads all keys at once, and only then
 //! asks the database, so that a late invalidation counts as stale. More reads through the other nodes follow, which find an
-//! old value that a slow load has stored. No audit can repair a key, and most rules have a TTL of a day.
+//! old value that a slow load has stored. No audit can repair a key, and many rules have a TTL of a day.
 //!
 //! Each fault and each bulk change has a round, and calm rounds follow it. `LARDER_TEST_LONG=1` compares a million reads.
 //! `LARDER_TEST_REPLAY` repeats the choices of a run, though not its timing.
@@ -148,7 +148,7 @@ struct Totals {
     calm_reads: usize,
     /// The loads in calm rounds, also those for background readers.
     calm_loads: usize,
-    /// Calm rounds in which values changed, and most keys stayed cached.
+    /// Calm rounds in which values changed, and most keys without a short TTL stayed cached.
     selective_rounds: usize,
 }
 
@@ -239,6 +239,20 @@ impl Trial<'_> {
         (0..NODES).map(|node| stat(&mut self.cluster.client(node), "loads") as usize).sum()
     }
 
+    /// The loads of keys that do not expire. Those of the others grow with the duration of a round.
+    fn lasting_loads(&self) -> usize {
+        let mut loads = 0;
+        for node in 0..NODES {
+            let mut client = self.cluster.client(node);
+            for prefix in &self.queries.lasting_prefixes {
+                let stats = render(&client.call_words(&["CACHE.STATS", prefix]));
+                let count = stats.split(", ").skip_while(|field| *field != r#""origin_loads""#).nth(1);
+                loads += count.and_then(|count| count.parse::<usize>().ok()).expect(&stats);
+            }
+        }
+        loads
+    }
+
     /// Takes the leases of some keys as a client's loader does, and reads their rows. Returns the commands that fill them,
     /// each with the connection that holds the lease.
     fn begin_fills(&mut self) -> Vec<(TestClient, [String; 6])> {
@@ -261,6 +275,7 @@ impl Trial<'_> {
         self.is_quiet.store(self.random.percent(50), Relaxed);
         let fills = self.begin_fills();
         let loads_before = self.loads();
+        let lasting_loads_before = self.lasting_loads();
         let changed_before = self.totals.changed_values;
         let count = 1 + self.random.below(2);
         thread::scope(|scope| {
@@ -280,11 +295,10 @@ impl Trial<'_> {
         }
         self.is_quiet.store(false, Relaxed);
         self.compare("a calm round");
-        let loads = self.loads() - loads_before;
-        let keys = self.queries.keys.len();
-        self.totals.calm_loads += loads;
-        self.totals.calm_reads += self.passes * keys;
-        self.totals.selective_rounds += usize::from(self.totals.changed_values > changed_before && loads < keys / 2);
+        self.totals.calm_loads += self.loads() - loads_before;
+        self.totals.calm_reads += self.passes * self.queries.keys.len();
+        let has_kept_most = self.lasting_loads() - lasting_loads_before < self.queries.lasting_keys / 2;
+        self.totals.selective_rounds += usize::from(self.totals.changed_values > changed_before && has_kept_most);
     }
 
     /// No other write is in this round, since it could hide a missed change.

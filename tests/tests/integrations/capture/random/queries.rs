@@ -66,6 +66,9 @@ const FIELDS: &[&[&str]] = &[
     &["", "max-size = '64kb'"],
 ];
 
+/// The ends of the fields above that let keys expire during a run.
+const SHORT_TTLS: [&str; 2] = ["ttl = '1s'", "ttl = '2s'"];
+
 pub struct Key {
     pub name: String,
     /// Its query, with values in place of the placeholders.
@@ -79,6 +82,9 @@ pub struct Key {
 pub struct Queries {
     pub sections: Vec<String>,
     pub keys: Vec<Key>,
+    /// The prefixes of the rules whose keys never expire during a run, and the number of those keys.
+    pub lasting_prefixes: Vec<String>,
+    pub lasting_keys: usize,
 }
 
 impl Queries {
@@ -107,7 +113,7 @@ impl Queries {
         let section = self.sections.len();
         let is_named = random.percent(30);
         let name = if is_named { format!("query:{{q{section}}}") } else { format!("r{section}") };
-        let mut keys = vec![Key { name, query: query.clone(), section }];
+        let mut keys = vec![Key { name: name.clone(), query: query.clone(), section }];
         let mut parts = Vec::new();
         for (part, domain) in
             [("id", Domain::Id), ("grp", first.group), ("label", Domain::Text), ("amount", Domain::Small)]
@@ -131,7 +137,6 @@ impl Queries {
             }
             keys = longer;
         }
-        self.keys.append(&mut keys);
 
         let head = if is_named {
             format!("[query.q{section}]\nargs = {parts:?}")
@@ -147,6 +152,11 @@ impl Queries {
             fields.push(&bulk);
         }
         let fields = fields.join("\n");
+        if !SHORT_TTLS.iter().any(|field| fields.contains(field)) {
+            self.lasting_prefixes.push(format!("{name}:"));
+            self.lasting_keys += keys.len();
+        }
+        self.keys.append(&mut keys);
         self.sections.push(format!("{head}\norigin = 'shop'\nquery = \"{query}\"\nas = '{format}'\n{fields}\n"));
     }
 }
