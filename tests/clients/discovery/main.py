@@ -38,6 +38,8 @@ DROPPED = re.compile(r"dropped (\S+) (\d+)$", re.MULTILINE)
 WINDOW = 15
 # Clients retry after timeouts of one second, so equal servers can differ by one attempt.
 TOLERANCE = 1.2
+# The numbers of runs after which the servers are compared. Redisson's own delays vary by several seconds, on both.
+RUNS = (1, 3, 9)
 
 
 @dataclass
@@ -162,11 +164,11 @@ def median(runs: list[dict[str, Outcome]], name: str) -> Outcome:
 
 
 def compare(arguments: argparse.Namespace, fault: str, target: str) -> list[str]:
-    """Clients choose Sentinels and delays at random. If one is slower on Larder, the medians of three runs decide."""
+    """Clients choose Sentinels and delays at random. If one is slower on Larder, the medians of more runs decide."""
     commands = writer_commands(arguments.rust_writer)
     larder: list[dict[str, Outcome]] = []
     redis: list[dict[str, Outcome]] = []
-    for runs in (1, 3):
+    for runs in RUNS:
         while len(larder) < runs:
             with LarderMachines(arguments.larder) as machines:
                 larder.append(measure(machines, commands, fault, target))
