@@ -4,7 +4,7 @@ use crate::differential::script::{CLIENTS, is};
 use crate::differential::words::Words;
 use larder_client::connection::Error;
 use larder_client::resp::{Reply, encode_request};
-use larder_tests::{Node, TestClient, WAIT_MAX, render, split};
+use larder_tests::{Node, TestClient, WAIT_MAX, render, split, wait_until};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -60,7 +60,7 @@ impl ComparedServer {
 
     /// Resets the data and connections. With `listens`, one connection subscribes to all events and channels.
     pub fn clear(&mut self, listens: bool) {
-        self.sessions.clear();
+        self.close_sessions();
         self.writer().check("FLUSHALL", "OK");
         self.writer().check("FUNCTION FLUSH", "OK");
         self.settings.check("SCRIPT FLUSH", "OK");
@@ -71,6 +71,16 @@ impl ComparedServer {
         if listens {
             self.call(LISTENER, &split("PSUBSCRIBE __key*__:*"));
             self.call(LISTENER, &split("PSUBSCRIBE [^_]*"));
+        }
+    }
+
+    /// Closes the script's connections, and waits until the server has forgotten them. A child that another test forks
+    /// holds a copy of each socket until its `exec`, so old subscribers and waiters could reach into the next script.
+    fn close_sessions(&mut self) {
+        let ids: Vec<i64> = self.sessions.drain(..).map(|session| session.id).collect();
+        for id in ids {
+            let command = format!("CLIENT LIST ID {id}");
+            wait_until("the last script's connection is gone", || self.control.text(&command) == r#""""#);
         }
     }
 
@@ -252,4 +262,18 @@ pub fn is_brief(words: &Words) -> bool {
     };
     let number = timeout.and_then(|word| str::from_utf8(word).ok()?.parse::<f64>().ok());
     number.is_some_and(|number| number > 0.0 && number / per_second < 10.0)
+}
+
+#[test]
+fn a_script_starts_without_the_subscribers_of_the_last() {
+    let mut server = ComparedServer::new(Node::start());
+    server.clear(true);
+    // The listener's socket stays open for a while, as if a forked child had a copy.
+    let listener = std::mem::replace(&mut server.sessions[LISTENER].client, server.node.connect());
+    std::thread::spawn(move || {
+        std::thread::sleep(Duration::from_millis(300));
+        drop(listener);
+    });
+    server.clear(true);
+    server.control.check("PUBLISH news x", "1");
 }
