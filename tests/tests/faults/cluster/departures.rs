@@ -41,6 +41,11 @@ fn finish(socket: TcpStream) -> String {
     std::io::read_to_string(socket).expect("the node closes the connection")
 }
 
+/// Closes a connection at once. `drop` alone would leave it open while a child that another test forks has a copy.
+fn give_up(socket: TcpStream) {
+    socket.shutdown(Shutdown::Both).expect("the socket is open");
+}
+
 /// Waits until a node with [`ONE_WORKER`] has seen what its other clients have done so far.
 fn catch_up(client: &mut TestClient) {
     client.check_all(&["PING", "PING", "PING"], "PONG");
@@ -135,7 +140,7 @@ fn a_client_that_has_given_up_starts_no_late_write() {
     let socket = send(&cluster, &format!("SET {unconnected} old\r\n"));
     catch_up(&mut client);
     thread::sleep(TIME_LIMIT);
-    drop(socket);
+    give_up(socket);
     catch_up(&mut client);
     cluster.resume(2);
     client.check(&format!("EXISTS {unconnected}"), "0");
@@ -216,7 +221,7 @@ fn a_new_primary_runs_no_write_whose_client_has_given_up_during_the_failover() {
         catch_up(&mut client);
         thread::sleep(TIME_LIMIT / 12);
         let Some((socket, key)) = (waiting.len() >= 12).then(|| waiting.pop_front()).flatten() else { continue };
-        drop(socket);
+        give_up(socket);
         catch_up(&mut client);
         if heir.text("ROLE").contains("master") && heir.text("CLUSTER INFO").contains("cluster_state:ok") {
             break;

@@ -124,6 +124,8 @@ fn a_held_write_is_dropped_if_its_client_has_given_up() {
     patient.send(&format!("INCR {key}"));
     // The impatient client's time limit.
     std::thread::sleep(Duration::from_millis(120));
+    // `drop` alone would leave the socket open while a child that another test forks has a copy.
+    impatient.connection().finish_sending().expect("the socket is open");
     drop(impatient);
     cluster.client(0).check_all(&["PING", "PING"], "PONG");
     owner.check("CLIENT UNPAUSE", "OK");
