@@ -6,7 +6,7 @@ use larder_engine::replication::StreamPosition;
 use larder_engine::saving::SnapshotOutrun;
 use larder_persist::rdb::RdbVersion;
 use larder_persist::rdb::file_write::{
-    self, AUX_HIDDEN_GUARDS, AUX_RECORDS_STOPS, EntryEncoder, FileChecksum, SnapshotFormat,
+    self, AUX_HIDDEN_GUARDS, AUX_RECORDS_STOPS, AUX_WITHOUT_AOF, EntryEncoder, FileChecksum, SnapshotFormat,
 };
 use larder_store::hot_keys::HotKey;
 use larder_store::snapshot::Snapshot;
@@ -247,7 +247,9 @@ pub(super) fn file_metadata(engine: &Engine, version: RdbVersion) -> Vec<(&'stat
         (AUX_HIDDEN_GUARDS, "1".to_owned()),
         (AUX_RECORDS_STOPS, "1".to_owned()),
     ];
-    if engine.cluster.is_on() && (version == RdbVersion::AofBase || engine.settings.appendonly()) {
+    if version != RdbVersion::AofBase && !engine.settings.appendonly() {
+        fields.push((AUX_WITHOUT_AOF, "1".to_owned()));
+    } else if engine.cluster.is_on() {
         fields.push(("larder-cluster", "1".to_owned()));
     }
     if version == RdbVersion::AofBase {

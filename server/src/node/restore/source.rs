@@ -5,7 +5,7 @@ use larder_config::Config;
 use larder_engine::aof::AofFolder;
 use larder_persist::aof::manifest::Manifest;
 use larder_persist::rdb::file::{FileReader, RdbEvent};
-use larder_persist::rdb::file_write::AUX_RECORDS_STOPS;
+use larder_persist::rdb::file_write::{AUX_RECORDS_STOPS, AUX_WITHOUT_AOF};
 use larder_persist::rdb::{RdbLimits, decompressed};
 use std::fs::{self, File};
 use std::io::Read;
@@ -86,6 +86,13 @@ impl DataSource {
             );
             return Ok(Some(DataSource::Snapshot(snapshot)));
         }
+        if origin.is_without_aof && origin.made > changed {
+            tracing::warn!(
+                "{files} is loaded, although {path} was saved later, while appendonly was off. Writes in between are \
+                 not loaded; to load them, start once with --load {}",
+                std::path::absolute(&snapshot).as_ref().unwrap_or(&snapshot).display()
+            );
+        }
         Ok(Some(DataSource::AppendOnly(files)))
     }
 
@@ -139,10 +146,13 @@ impl std::fmt::Display for AofFiles {
 }
 
 /// The writer and the time of a snapshot.
+#[derive(Default)]
 struct SnapshotOrigin {
     is_larder: bool,
     /// Whether a cluster node wrote it as the base of append-only files, or while it kept such files.
     is_of_cluster: bool,
+    /// Whether its writer is known to have kept no append-only files at the time.
+    is_without_aof: bool,
     records_stops: bool,
     /// Since 1970.
     made: Duration,
@@ -155,8 +165,7 @@ fn modified(path: &Path) -> Option<Duration> {
 
 impl SnapshotOrigin {
     fn read(path: &Path) -> SnapshotOrigin {
-        let mut origin =
-            SnapshotOrigin { is_larder: false, is_of_cluster: false, records_stops: false, made: Duration::ZERO };
+        let mut origin = SnapshotOrigin::default();
         let mut head = Vec::new();
         if File::open(path)
             .and_then(decompressed)
@@ -172,6 +181,7 @@ impl SnapshotOrigin {
                 b"larder-ver" => origin.is_larder = true,
                 b"larder-cluster" => origin.is_of_cluster = true,
                 name if name == AUX_RECORDS_STOPS.as_bytes() => origin.records_stops = true,
+                name if name == AUX_WITHOUT_AOF.as_bytes() => origin.is_without_aof = true,
                 b"ctime" => {
                     let seconds = str::from_utf8(&value).ok().and_then(|text| text.parse().ok()).unwrap_or(0);
                     origin.made = Duration::from_secs(seconds);

@@ -56,6 +56,39 @@ fn a_node_logs_which_newer_data_it_does_not_load() {
     assert!(node.log().contains("dump.rdb is loaded, although it is older than appendonlydir"), "{}", node.log());
 }
 
+#[test]
+fn a_node_warns_of_a_snapshot_that_it_saved_after_the_file_was_turned_off() {
+    const WARNING: &str = "appendonlydir is loaded, although dump.rdb was saved later";
+    let launch = Launch::new();
+    let mut node = start_in(launch.folder(), &ALWAYS);
+    node.check("SET a old", "OK");
+    wait_for_a_later_second(launch.folder());
+    node.check("SAVE", "OK");
+    restart(launch.folder(), &mut node, &ALWAYS);
+    assert!(!node.log().contains(WARNING), "{}", node.log());
+
+    node.check("CONFIG SET appendonly no", "OK");
+    node.check("SET a new", "OK");
+    wait_for_a_later_second(launch.folder());
+    node.check("SAVE", "OK");
+    restart(launch.folder(), &mut node, &ALWAYS);
+    node.check("GET a", "old");
+    assert!(node.log().contains(WARNING), "{}", node.log());
+
+    // The warning gives this advice.
+    let snapshot = launch.folder().join("dump.rdb");
+    restart(launch.folder(), &mut node, &[("--appendonly", "yes"), ("--load", snapshot.to_str().unwrap())]);
+    node.check("GET a", "new");
+    restart(launch.folder(), &mut node, &ALWAYS);
+    node.check("GET a", "new");
+}
+
+/// Snapshots have their time in seconds. Waits until that is later than the last change of a node's append-only files.
+fn wait_for_a_later_second(folder: &Path) {
+    let seconds = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap().as_secs();
+    wait_until("the second is over", || seconds(SystemTime::now()) > seconds(changed(&aof_folder(folder))));
+}
+
 /// When a file of a folder was changed last.
 fn changed(folder: &Path) -> SystemTime {
     let files = fs::read_dir(folder).unwrap().flatten();
@@ -71,10 +104,7 @@ fn a_newer_snapshot_of_larder_precedes_the_files_of_redis() {
     redis.check("SET a old", "OK");
     let mut node = start_in(redis.folder(), &OFF);
     node.check("SET a new", "OK");
-    let seconds = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap().as_secs();
-    wait_until("the time of the snapshot, in seconds, is later", || {
-        seconds(SystemTime::now()) > seconds(changed(&aof_folder(redis.folder())))
-    });
+    wait_for_a_later_second(redis.folder());
     node.check("SAVE", "OK");
     restart(redis.folder(), &mut node, &ALWAYS);
     node.check("GET a", "new");

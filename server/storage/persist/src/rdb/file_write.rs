@@ -122,6 +122,9 @@ pub const AUX_HIDDEN_GUARDS: &str = "larder-hidden-guards";
 /// The field of files whose version records clean stops. Without that record, such a file may lack writes.
 pub const AUX_RECORDS_STOPS: &str = "larder-records-stops";
 
+/// The field of snapshots that were saved with `appendonly no`. Older append-only files may lack their writes.
+pub const AUX_WITHOUT_AOF: &str = "larder-without-aof";
+
 /// The metadata that precedes an entry whose key has tags. Other servers ignore it.
 const AUX_TAGS: &str = "larder-tags";
 
