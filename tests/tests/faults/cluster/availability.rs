@@ -357,3 +357,25 @@ fn check_stop_with_slow_replicas(values: usize, condition: fn(&ClusterStatus) ->
         cluster.client(cluster.primary_of("key")).check("GETRANGE key 0 3", "last");
     });
 }
+
+#[test]
+fn a_primary_that_stops_holds_no_write_for_a_replica_that_hangs() {
+    let flags = [ONE_REPLICA, &[("--appendonly", "yes"), ("--shutdown-timeout", "3")]].concat();
+    let mut cluster = Cluster::start(4, &flags);
+    let primary = cluster.primary_of("key");
+    let replica = cluster.replicas_of(primary)[0];
+    let replica_id = cluster.id(replica);
+    cluster.pause(replica);
+    cluster.wait_until("the replica is out of sync", |cluster| {
+        cluster.status_of(primary).is_some_and(|status| !status.in_sync.contains(&replica_id))
+    });
+    cluster.client(primary).check("SET key last", "OK");
+    cluster.stop(primary);
+    let log = cluster.log(primary);
+    assert!(!log.contains("writes wait until a replica has caught up"), "{log}");
+    assert!(log.contains("this node is stopping with the only complete copy"), "{log}");
+    cluster.run(primary);
+    cluster.resume(replica);
+    cluster.wait_until_healthy();
+    cluster.client(cluster.primary_of("key")).check("GET key", "last");
+}
