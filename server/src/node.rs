@@ -215,8 +215,12 @@ impl Node {
         }
         let ended = match self.loader.take().map(JoinHandle::join) {
             None | Some(Ok(Ok(()))) => {
+                let log = aof::complete_file(&self.engine);
                 let logged = aof::end(&self.engine);
                 let saved = saving::save_last(&self.engine);
+                if let (Some(log), Ok(())) = (&log, &logged) {
+                    aof::date_like_snapshot(&self.engine, log);
+                }
                 larder_operations::warm::write_last_list(&self.engine);
                 marks::close(&self.engine);
                 if logged.is_ok()

@@ -19,8 +19,9 @@ use larder_engine::replication::Replication;
 use larder_engine::saving::DiskProblem;
 use larder_persist::aof::manifest::Manifest;
 use larder_replication::command_encoding::push_command;
-use std::fs::OpenOptions;
+use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Write};
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 pub use writer::{request_write, write_at_once};
@@ -167,6 +168,32 @@ pub fn end(engine: &Engine) -> Result<(), AofError> {
     engine.aof.file_started.notify_all();
     engine.replication.wake_ack_waiters();
     result
+}
+
+/// The last append-only file, while the files have every write.
+pub fn complete_file(engine: &Engine) -> Option<PathBuf> {
+    let is_replaced = engine.replication.is_aof_replaced();
+    let state = engine.aof.state.lock();
+    if is_replaced || !state.is_complete() || state.failed.is_some() {
+        return None;
+    }
+    Some(state.folder.as_ref()?.file(&state.current.as_ref()?.file.name))
+}
+
+/// Gives a [`complete_file`] the time of the node's own snapshot, if that is later. At the next start, a later snapshot would seem to
+/// have other data, and would be kept as a copy.
+pub fn date_like_snapshot(engine: &Engine, log: &Path) {
+    let snapshot = PathBuf::from(&engine.settings.dbfilename());
+    if !engine.saves.file_locks.is_known(&snapshot) {
+        return;
+    }
+    let date = || {
+        let saved = std::fs::metadata(&snapshot)?.modified()?;
+        let file = File::open(log)?;
+        if file.metadata()?.modified()? < saved { file.set_modified(saved) } else { Ok(()) }
+    };
+    // A failure only costs that copy.
+    let _ = date();
 }
 
 /// Appends `FLUSHALL` to the files from before the log was turned off, if they still exist.

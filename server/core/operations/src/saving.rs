@@ -9,6 +9,7 @@ mod schedule;
 #[cfg(test)]
 mod tests;
 
+use crate::aof;
 use crate::snapshot::{self, SnapshotTarget, StartSnapshot, StartedSnapshot, write_snapshot};
 use crate::warm::marks::{self, MarkedFile};
 use larder_engine::Engine;
@@ -112,6 +113,11 @@ fn run_save<'a>(
             file = %path.display(), bytes = written.bytes, seconds = started.elapsed().as_secs_f64(), "snapshot written"
         ),
         Err(why) => tracing::error!("no snapshot was written: {why}. The previous one is still in place"),
+    }
+    if result.is_ok()
+        && let Some(log) = aof::complete_file(engine)
+    {
+        aof::date_like_snapshot(engine, &log);
     }
     let result = result.map(|written| written.changes);
     let again = engine.saves.end(&result);

@@ -89,7 +89,8 @@ impl DataSource {
         if origin.is_without_aof && origin.made > changed {
             tracing::warn!(
                 "{files} is loaded, although {path} was saved later, while appendonly was off. Writes in between are \
-                 not loaded; to load them, start once with --load {}",
+                 not loaded; to load them, stop with SHUTDOWN NOSAVE and start once with --load {}. The next save \
+                 renames that file to {path}.kept-TIME",
                 std::path::absolute(&snapshot).as_ref().unwrap_or(&snapshot).display()
             );
         }

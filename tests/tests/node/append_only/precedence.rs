@@ -83,6 +83,22 @@ fn a_node_warns_of_a_snapshot_that_it_saved_after_the_file_was_turned_off() {
     node.check("GET a", "new");
 }
 
+#[test]
+fn a_node_keeps_no_copy_of_its_own_snapshot() {
+    let launch = Launch::new();
+    let flags = [("--appendonly", "yes"), ("--save", "3600 1")];
+    let mut node = start_in(launch.folder(), &flags);
+    for _ in 0..3 {
+        node.call("INCR stops");
+        wait_for_a_later_second(launch.folder());
+        node.terminate();
+        assert!(node.wait_for_exit().success());
+        node = start_in(launch.folder(), &flags);
+    }
+    node.check("GET stops", r#""3""#);
+    assert!(!names(launch.folder()).iter().any(|name| name.contains("kept")), "{}", node.log());
+}
+
 /// Snapshots have their time in seconds. Waits until that is later than the last change of a node's append-only files.
 fn wait_for_a_later_second(folder: &Path) {
     let seconds = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap().as_secs();
