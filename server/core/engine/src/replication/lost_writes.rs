@@ -194,9 +194,12 @@ impl Replication {
         let file = if saved.is_empty() { Ok(None) } else { file::write(folder, now_ms, &saved).map(Some) };
         let (slots, least) = (slots_text(&slots), if is_all { "" } else { "at least " });
         let HistoryRange { id, from, to } = &place;
+        // If none of them is in the backlog, only their size is known.
+        let amount = if commands == 0 { format!("up to {} bytes of", to - from) } else { format!("{least}{commands}") };
+        let of_slots = if slots.is_empty() { String::new() } else { format!(", slots {slots}") };
         let message = format!(
-            "{least}{commands} writes that this node accepted are lost, as its new primary never received them: \
-             offsets {from} to {to} of the history {id}, slots {slots}"
+            "{amount} writes that this node accepted are lost, as its new primary never received them: \
+             offsets {from} to {to} of the history {id}{of_slots}"
         );
         match &file {
             Ok(Some(file)) => {
