@@ -2,6 +2,8 @@
 //!
 //! One thread serves all replicas. Each snapshot is produced by a thread of its own.
 
+mod snapshot_queue;
+
 use super::connection::{Connection, StreamClosed, WorkerScratch};
 use super::transport::{SendQueue, Transport};
 use super::worker::ConnectionHandoff;
@@ -17,10 +19,10 @@ use larder_operations::snapshot::{self, SnapshotContent};
 use larder_pipeline::maintenance;
 use larder_replication::buffer::WRITE_BYTES;
 use larder_request::error_reply::ErrorReply;
+use snapshot_queue::SnapshotQueue;
 use std::cell::{Cell, RefCell};
-use std::fs::File;
 use std::future::poll_fn;
-use std::io::{self, IoSlice, Read, Seek, SeekFrom, Write};
+use std::io::{self, IoSlice};
 use std::ops::ControlFlow;
 use std::pin::pin;
 use std::rc::Rc;
@@ -39,9 +41,6 @@ use tracing::field::Empty;
 /// Chunks of a snapshot that may be queued for sending.
 const CHUNKS_MAX: usize = 4;
 
-/// Chunk size when a snapshot is sent from a file.
-const CHUNK_BYTES: usize = 256 * 1024;
-
 /// Minimum time between two sends to a replica, unless it has readers, a client waits for an acknowledgement, or many
 /// bytes are pending.
 const SEND_PAUSE: Duration = Duration::from_millis(1);
@@ -59,7 +58,8 @@ const SNAPSHOT_KEEPALIVE_EVERY: Duration = Duration::from_secs(1);
 /// How often to ask a full socket whether its replica takes anything. The system only wakes a writer after megabytes.
 const QUEUE_CHECK_EVERY: Duration = Duration::from_millis(10);
 
-/// How long a stopping node waits for replicas to take the rest of the stream, if `shutdown-timeout` or `SHUTDOWN NOW` allows less.
+/// How long a stopping node waits for replicas to take the rest of the stream, if less of `shutdown-timeout` is left,
+/// or after `SHUTDOWN NOW`.
 const FINAL_SEND_MIN: Duration = Duration::from_secs(2);
 
 /// Serves replicas until the node stops and no more can connect. `stream_grown` changes when there is more to
@@ -92,9 +92,8 @@ pub fn run(
         // All workers have stopped, so the stream is complete. Connected replicas get the rest of it.
         engine.replication.wake_feed();
         let is_urgent = engine.saves.is_shutdown_urgent.load(Relaxed);
-        let limit = if is_urgent { FINAL_SEND_MIN } else { engine.settings.shutdown_timeout().max(FINAL_SEND_MIN) };
+        let limit = if is_urgent { FINAL_SEND_MIN } else { engine.stop_time_left().max(FINAL_SEND_MIN) };
         if tokio::time::timeout(limit, async { while serving.join_next().await.is_some() {} }).await.is_err() {
-            tracing::warn!("a replica may lack the last writes: it has not taken them within {limit:?} (shutdown-timeout)");
             for replica in engine.clients.all().iter().filter(|client| client.is_replica.load(Relaxed)) {
                 replica.kill();
             }
@@ -187,6 +186,13 @@ async fn serve(
         () = killed(&client) => Err(ReplicaError::Killed),
     };
     if let Some(number) = reader.connection.session.link.handshake.as_ref().and_then(|handshake| handshake.number) {
+        let end = reader.state.end_of_writes.get();
+        if ended.is_err() && end.is_some_and(|end| engine.replication.awaits_ack(number, end)) {
+            tracing::warn!(
+                address = %client.address,
+                "a replica may lack the last writes: it has not taken them in time (shutdown-timeout)"
+            );
+        }
         engine.replication.detach(number);
     }
     match ended {
@@ -374,7 +380,7 @@ impl ReplicaSender<'_> {
         let number = number.ok_or(ReplicaError::EmptySnapshot)?;
         if handshake.supports_eof && !handshake.wants_snapshot_only {
             // On a slow link, the end of the snapshot stays in the socket for seconds.
-            watch_write(self.engine, number, self.queue, self.await_first_ack(reader)).await?;
+            watch_write(self.engine, number, self.queue, self.await_first_ack(number, reader)).await?;
         }
         self.engine.replication.set_phase(number, ReplicaPhase::Online);
         Ok(number)
@@ -382,11 +388,13 @@ impl ReplicaSender<'_> {
 
     /// A replica that detects the end of the snapshot by an EOF mark must not get more bytes before it has
     /// found the mark.
-    async fn await_first_ack(&mut self, reader: &mut ReplicaReader<'_>) -> Result<(), ReplicaError> {
+    async fn await_first_ack(&mut self, number: u64, reader: &mut ReplicaReader<'_>) -> Result<(), ReplicaError> {
         reader.connection.session.link.has_acked = false;
         while !reader.connection.session.link.has_acked {
             let listening = tokio::time::timeout(self.timeout, reader.receive()).await;
             listening.map_err(|_| ReplicaError::Silent(self.timeout))??;
+            // While Redis loads the snapshot, it sends an empty line each second.
+            self.engine.replication.note_replica_progress(number, Instant::now());
         }
         Ok(())
     }
@@ -403,20 +411,13 @@ impl ReplicaSender<'_> {
         let (engine, attached_slot, version) = (self.engine.clone(), attached.clone(), handshake.rdb_version());
         let content = if handshake.wants_functions_only { SnapshotContent::Functions } else { SnapshotContent::All };
         let produce = move || {
-            let send = |bytes: &[u8]| {
-                sender.blocking_send(bytes.to_vec()).map_err(|_| io::Error::other("the replica has disconnected"))
-            };
-            let mut spool = if is_streamed { None } else { Some(spool(&engine)?) };
+            let mut queue = SnapshotQueue::new(&engine, &sender, is_streamed)?;
             loop {
                 let mut at_start = || {
                     *attached_slot.lock().expect("no holder of this lock panics") =
                         Some(engine.replication.attach_for_full_resync(&engine.store, replica.clone()));
                 };
-                let result = snapshot::send(&engine, version, content, &mut at_start, &mut |bytes| match &mut spool {
-                    Some(file) => file.write_all(bytes),
-                    None => send(bytes),
-                });
-                match result {
+                match snapshot::send(&engine, version, content, &mut at_start, &mut |bytes| queue.push(bytes)) {
                     Err(error) if error.kind() == io::ErrorKind::ResourceBusy && !sender.is_closed() => {
                         std::thread::sleep(Duration::from_millis(20));
                     }
@@ -424,7 +425,7 @@ impl ReplicaSender<'_> {
                     Ok(()) => break,
                 }
             }
-            spool.map_or(Ok(()), |file| send_file(file, &send))
+            queue.finish()
         };
         let spawned = std::thread::Builder::new().name("larder-sync".into()).spawn(produce);
         let result = spawned.map_err(ReplicaError::NoSnapshotThread)?;
@@ -531,26 +532,5 @@ async fn pause_between_sends(is_urgent: bool) {
         tokio::task::yield_now().await;
     } else {
         tokio::time::sleep(SEND_PAUSE).await;
-    }
-}
-
-/// An unlinked temporary file, for a snapshot whose length must be sent first.
-fn spool(engine: &Engine) -> io::Result<File> {
-    let path = format!("temp-{}-{}.replica.rdb", std::process::id(), engine.clients.next_id());
-    let file = File::options().create_new(true).read(true).write(true).open(&path)?;
-    std::fs::remove_file(&path)?;
-    Ok(file)
-}
-
-fn send_file(mut file: File, send: &dyn Fn(&[u8]) -> io::Result<()>) -> io::Result<()> {
-    let length = file.stream_position()?;
-    file.seek(SeekFrom::Start(0))?;
-    send(format!("${length}\r\n").as_bytes())?;
-    let mut chunk = vec![0; CHUNK_BYTES];
-    loop {
-        match file.read(&mut chunk)? {
-            0 => return Ok(()),
-            read => send(&chunk[..read])?,
-        }
     }
 }

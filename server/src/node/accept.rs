@@ -25,6 +25,9 @@ use tokio::task::JoinHandle;
 /// Connections that are taken from one socket each time that a blocked worker asks. Then the others get a turn.
 const ACCEPTS_WHILE_BLOCKED_MAX: usize = 128;
 
+/// How long clients get for their last replies if earlier waits have used up `shutdown-timeout`.
+const LAST_REPLIES_WAIT: Duration = Duration::from_secs(1);
+
 /// What is needed to accept connections for the workers.
 pub(super) struct WorkerLinks {
     /// Pass connections to each worker.
@@ -70,7 +73,8 @@ pub(super) fn run(
         files.abort();
         drop(sockets);
         engine.clients.all().iter().for_each(|client| client.wake());
-        let deadline = tokio::time::Instant::now() + engine.settings.shutdown_timeout();
+        let last_replies = engine.settings.shutdown_timeout().min(LAST_REPLIES_WAIT);
+        let deadline = tokio::time::Instant::now() + engine.stop_time_left().max(last_replies);
         while !engine.clients.is_empty() && tokio::time::Instant::now() < deadline {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }

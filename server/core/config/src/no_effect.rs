@@ -172,7 +172,7 @@ const fn unsupported(name: &'static str, kind: SettingKind, why: &'static str) -
 
 const AOF_BASE: &str = "Append-only files start with a snapshot, which is synced in steps.";
 const AOF_SYNC: &str = "Only `appendfsync always` makes clients wait for a sync, and then also during a rewrite.";
-const DISKLESS: &str = "Snapshots for replicas are streamed, not written to disk.";
+const DISKLESS: &str = "Snapshots for replicas are streamed. Only a slow link may need a temporary file.";
 const UNCHANGED: &str = "Replicas do what Redis does by default.";
 const NO_CLUSTER: &str = "Larder's clusters use Raft and do not need it.";
 const NO_NODES_CONF: &str = "The `cluster` folder in the data folder holds what Redis keeps in this file.";

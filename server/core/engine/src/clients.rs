@@ -499,8 +499,8 @@ pub struct Clients {
     all: Mutex<ClientTable>,
     next_id: AtomicU64,
     pause: Mutex<PauseEnds>,
-    /// Whether writes are held for a failover, independent of a pause.
-    holds_writes: AtomicBool,
+    /// The [`WriteHold`]s in force, which are independent of a pause.
+    write_holds: AtomicU8,
     /// Checked before taking the lock.
     may_be_paused: AtomicBool,
     /// The buffers of all unauthenticated connections, in bytes.
@@ -540,6 +540,15 @@ impl PauseEnds {
     }
 }
 
+/// Why writes are held. Each reason is a bit.
+#[derive(Clone, Copy, Debug)]
+pub enum WriteHold {
+    /// A replica is about to become the primary.
+    HandOver = 1,
+    /// The node stops, and a slow replica has to catch up first.
+    Stop = 2,
+}
+
 /// Which commands are paused, and until when.
 #[derive(Clone, Copy, Default, Debug, PartialEq, Eq)]
 pub struct Pause {
@@ -556,7 +565,7 @@ impl Clients {
             all: Mutex::default(),
             next_id: AtomicU64::new(0),
             pause: Mutex::default(),
-            holds_writes: AtomicBool::new(false),
+            write_holds: AtomicU8::new(0),
             may_be_paused: AtomicBool::new(false),
             unauthenticated_bytes: AtomicU64::new(0),
         }
@@ -647,10 +656,14 @@ impl Clients {
         self.all().iter().for_each(|client| client.wake());
     }
 
-    /// Starts or stops holding writes, independent of any pause.
-    pub fn hold_writes(&self, holds: bool) {
+    /// Starts or stops holding writes, independent of any pause and of the other reason.
+    pub fn hold_writes(&self, reason: WriteHold, holds: bool) {
         let ends = self.pause.lock();
-        self.holds_writes.store(holds, Relaxed);
+        if holds {
+            self.write_holds.fetch_or(reason as u8, Relaxed);
+        } else {
+            self.write_holds.fetch_and(!(reason as u8), Relaxed);
+        }
         self.update_may_be_paused(&ends);
         drop(ends);
         if !holds {
@@ -659,12 +672,12 @@ impl Clients {
     }
 
     pub fn holds_writes(&self) -> bool {
-        self.holds_writes.load(Relaxed)
+        self.write_holds.load(Relaxed) != 0
     }
 
     /// Updates whether commands may have to wait. The caller holds the lock of the pause.
     fn update_may_be_paused(&self, ends: &PauseEnds) {
-        self.may_be_paused.store(ends.all_ms.max(ends.writes_ms) > 0 || self.holds_writes.load(Relaxed), Relaxed);
+        self.may_be_paused.store(ends.all_ms.max(ends.writes_ms) > 0 || self.holds_writes(), Relaxed);
     }
 
     /// Whether some commands may have to wait.
@@ -688,7 +701,7 @@ impl Clients {
             self.update_may_be_paused(&ends);
         }
         let is_of_all = pause.is_some_and(|pause| !pause.writes_only);
-        if self.holds_writes.load(Relaxed) && !is_of_all {
+        if self.holds_writes() && !is_of_all {
             return Some(Pause { until_ms: u64::MAX, writes_only: true });
         }
         pause

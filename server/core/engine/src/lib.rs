@@ -387,6 +387,12 @@ impl Engine {
         self.stop();
     }
 
+    /// What is left of `shutdown-timeout`, which all waits of a stop share. It runs from the first call.
+    pub fn stop_time_left(&self) -> Duration {
+        let now = Instant::now();
+        self.saves.stop_deadline.get_or_init(|| now + self.settings.shutdown_timeout()).saturating_duration_since(now)
+    }
+
     /// Whether to write a snapshot when the node has stopped.
     pub fn saves_last(&self) -> bool {
         self.saves_last.load(Relaxed)

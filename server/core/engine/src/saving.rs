@@ -11,9 +11,9 @@ use parking_lot::Mutex;
 use schedule::SnapshotSchedule;
 pub use schedule::TEMPORARY_END;
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 /// Writes snapshots, and keeps their status.
@@ -36,6 +36,10 @@ pub struct SnapshotSaver {
     pub saves_at_shutdown: Mutex<Option<bool>>,
     /// Whether it had the option `NOW`.
     pub is_shutdown_urgent: AtomicBool,
+    /// Whether a stop waits for the running save.
+    pub is_stop_waiting: AtomicBool,
+    /// See [`Engine::stop_time_left`](crate::Engine::stop_time_left).
+    pub(crate) stop_deadline: OnceLock<Instant>,
     /// Whether the last snapshot has to be written even if no key has changed, since the records of a feature or the offset
     /// of the stream have.
     pub has_new_records: AtomicBool,
@@ -160,6 +164,8 @@ impl SnapshotSaver {
             replacing: Mutex::new(None),
             saves_at_shutdown: Mutex::new(None),
             is_shutdown_urgent: AtomicBool::new(false),
+            is_stop_waiting: AtomicBool::new(false),
+            stop_deadline: OnceLock::new(),
             has_new_records: AtomicBool::new(false),
             is_noted_as_synced: AtomicBool::new(false),
         }

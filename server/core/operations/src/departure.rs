@@ -40,7 +40,7 @@ pub fn leave_cluster(engine: &Engine) {
     // The handover waits for running scripts.
     engine.scripts.set_stopping(true);
     let count = notifications::announce_departure(engine);
-    let until = Instant::now() + engine.settings.shutdown_timeout();
+    let until = Instant::now() + engine.stop_time_left();
     let is_delayed = || engine.features.all.iter().any(|feature| feature.delays_stop());
     engine.saves.has_new_records.fetch_or(is_delayed(), Relaxed);
     let was_primary = engine.cluster.view().is_primary;
@@ -125,14 +125,14 @@ fn wait_for_replacement(engine: &Engine) {
     let mut catch_up = CatchUp::new(engine, start);
     loop {
         let departure = cluster.departure();
-        let is_catching_up = catch_up.step(engine, Instant::now()) && start.elapsed() < timeout;
+        let awaits_replica = catch_up.step(engine, Instant::now()) || catch_up.is_behind(engine);
+        let is_catching_up = awaits_replica && start.elapsed() < timeout;
         let is_moving_slots = slot_hand_over.step(engine, departure);
         if departure.is_none() || is_moving_slots || is_catching_up {
             hand_over_until = Instant::now() + HAND_OVER_MAX;
         }
         let must_wait = match departure {
             _ if is_moving_slots || is_catching_up => true,
-            _ if catch_up.awaits_progress(engine, Instant::now()) && start.elapsed() < timeout => true,
             // After an election, the new leader has to find out first which nodes are alive.
             None if cluster.is_departure_expected() => start.elapsed() < timeout.max(ANSWER_MAX),
             None => start.elapsed() < ANSWER_MAX,

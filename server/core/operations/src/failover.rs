@@ -6,6 +6,7 @@
 
 use crate::roles;
 use larder_engine::Engine;
+use larder_engine::clients::WriteHold;
 use larder_engine::replication::{Completeness, FailoverOptions, FailoverStep};
 use larder_request::error_reply::ErrorReply;
 use std::time::Duration;
@@ -22,7 +23,7 @@ pub fn start(engine: &Engine, options: FailoverOptions) -> Result<(), ErrorReply
     let target = options.target.as_ref().map_or("any replica".to_owned(), |(host, port)| format!("{host}:{port}"));
     engine.replication.begin_failover(options)?;
     tracing::info!(%target, "failover started: writes wait until the replica has caught up");
-    engine.clients.hold_writes(true);
+    engine.clients.hold_writes(WriteHold::HandOver, true);
     // Pause expiry as well, so that the stream stops growing.
     engine.store.set_replica(true);
     engine.replication.request_acks();
@@ -69,7 +70,7 @@ fn follow_new_primary(engine: &Engine, target: (String, u16)) {
 pub fn finish(engine: &Engine, generation: u64) {
     if engine.replication.complete_failover(generation) {
         tracing::info!("failover complete");
-        engine.clients.hold_writes(false);
+        engine.clients.hold_writes(WriteHold::HandOver, false);
     }
 }
 
@@ -100,7 +101,7 @@ fn cancel(engine: &Engine, why: &str) {
     } else {
         engine.store.set_replica(false);
     }
-    engine.clients.hold_writes(false);
+    engine.clients.hold_writes(WriteHold::HandOver, false);
 }
 
 /// Becomes a primary at the request of the current one, whose history has this id and ends at `offset`. A forced failover

@@ -59,7 +59,9 @@ pub fn save(engine: &Engine) -> Result<Result<(), SaveError>, SaveInProgress> {
 pub fn save_before_shutdown(engine: &Engine) -> Result<Result<(), SaveError>, SaveInProgress> {
     engine.saves.begin()?;
     engine.scripts.set_stopping(true);
+    engine.saves.is_stop_waiting.store(true, Relaxed);
     let saved = run_save(engine, |begin| snapshot::begin_when_free(engine, begin)).0;
+    engine.saves.is_stop_waiting.store(false, Relaxed);
     engine.scripts.set_stopping(engine.is_stopping());
     Ok(saved)
 }

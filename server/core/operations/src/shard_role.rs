@@ -6,6 +6,7 @@ use larder_cluster::in_sync::InSyncTracker;
 use larder_cluster::topology::TopologyChange;
 use larder_config::{AppendSync, Durability};
 use larder_engine::Engine;
+use larder_engine::clients::WriteHold;
 use larder_engine::cluster::{ClusterView, Health};
 use larder_engine::feature::NodeEvent;
 use larder_engine::replication::{Completeness, Provenance, QuorumRule, ShardEpoch};
@@ -184,7 +185,7 @@ impl ShardRole {
                 self.handing_over = Some((epoch, false));
                 engine.barrier.run_exclusive(|| {
                     engine.announce(NodeEvent::StreamJoined);
-                    engine.clients.hold_writes(true);
+                    engine.clients.hold_writes(WriteHold::HandOver, true);
                 });
                 notifications::announce_handover(engine, epoch);
                 tracing::info!(%to, "handing the shard over");
@@ -216,7 +217,7 @@ impl ShardRole {
     fn end_hand_over(&mut self, engine: &Engine) {
         if self.handing_over.take().is_some() {
             engine.cluster.set_handing_over(false);
-            engine.clients.hold_writes(false);
+            engine.clients.hold_writes(WriteHold::HandOver, false);
         }
     }
 
@@ -233,7 +234,8 @@ impl ShardRole {
         let all_of = |nodes: Option<_>| nodes.map_or(QuorumRule::Unreachable, QuorumRule::All);
         let synced = QuorumRule::All(review.in_sync);
         engine.replication.set_quorum(all_of(review.required_acks), all_of(review.promotable), synced);
-        if review.wants_acks {
+        // Each request moves the end of the stream, which the successor has to reach.
+        if review.wants_acks && self.handing_over.is_none() {
             engine.replication.request_acks();
         }
         review.changes

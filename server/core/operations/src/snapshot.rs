@@ -56,12 +56,12 @@ pub(super) fn write_snapshot<'a>(
     file_write::push_header(&mut out, version, &file_metadata(engine, version));
     let compress = engine.settings.rdbcompression();
     let is_file = matches!(target, SnapshotTarget::File);
-    let keep_pace = |snapshot: &Snapshot<'_>| {
+    let keep_pace = || {
         if is_file {
-            snapshot.delay_writes();
+            engine.store.pace_writes_by_snapshot();
         }
     };
-    let mut start = || start_snapshot(engine, version, compress, &mut out).inspect(|it| keep_pace(&it.snapshot));
+    let mut start = || start_snapshot(engine, version, compress, &mut out).inspect(|_| keep_pace());
     let StartedSnapshot { mut snapshot, form, changes } = exclusively(&mut start).ok_or_else(busy)?;
     if let SnapshotTarget::Replica { first } = target {
         snapshot.capture_first(first);
@@ -76,7 +76,7 @@ pub(super) fn write_snapshot<'a>(
                 sink(out)?;
                 out.clear();
             }
-            keep_pace(&snapshot);
+            keep_pace();
             io::Result::Ok(())
         };
         file_write::push_captured(&mut out, &step.captured, &form);

@@ -297,7 +297,17 @@ impl Store {
         self.snapshotting.load(Ordering::Relaxed)
     }
 
-    /// Whether writes must wait a moment, because they outrun a snapshot that [delays them](Snapshot::delay_writes).
+    /// Whether the snapshot in progress is about to fail, unless its owner goes faster.
+    pub fn is_snapshot_pressed(&self) -> bool {
+        self.uncollected.is_urgent()
+    }
+
+    /// Has writers wait instead of outrunning the snapshot. It holds for a second, so the owner repeats it at each step.
+    pub fn pace_writes_by_snapshot(&self) {
+        *self.uncollected.stepped_at.lock() = Some(Instant::now());
+    }
+
+    /// Whether writes must wait a moment, because they outrun a snapshot that [paces them](Store::pace_writes_by_snapshot).
     pub fn is_snapshot_behind(&self) -> bool {
         let uncollected = &self.uncollected;
         uncollected.is_urgent() && uncollected.stepped_at.lock().is_some_and(|at| at.elapsed() < STALL_MAX)
@@ -332,11 +342,6 @@ impl Snapshot<'_> {
     /// Captures these keys first, in this order, if they exist.
     pub fn capture_first(&mut self, keys: Vec<HotKey>) {
         self.first = keys.into_iter();
-    }
-
-    /// Has writers wait instead of outrunning the snapshot. It holds for a second, so the owner repeats it at each step.
-    pub fn delay_writes(&self) {
-        *self.store.uncollected.stepped_at.lock() = Some(Instant::now());
     }
 
     /// The progress from 0 to 1.

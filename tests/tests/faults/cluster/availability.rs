@@ -360,16 +360,21 @@ fn check_stop_with_slow_replicas(values: usize, condition: fn(&ClusterStatus) ->
 
 #[test]
 fn a_primary_that_stops_holds_no_write_for_a_replica_that_hangs() {
-    let flags = [ONE_REPLICA, &[("--appendonly", "yes"), ("--shutdown-timeout", "3")]].concat();
+    let flags = [ONE_REPLICA, &[("--appendonly", "yes"), ("--shutdown-timeout", "8")]].concat();
     let mut cluster = Cluster::start(4, &flags);
     let primary = cluster.primary_of("key");
     let replica = cluster.replicas_of(primary)[0];
     let replica_id = cluster.id(replica);
     cluster.pause(replica);
+    let mut client = cluster.client(primary);
+    client.check("SET key first", "OK");
     cluster.wait_until("the replica is out of sync", |cluster| {
         cluster.status_of(primary).is_some_and(|status| !status.in_sync.contains(&replica_id))
     });
-    cluster.client(primary).check("SET key last", "OK");
+    cluster.request_stop(primary);
+    cluster.wait_for_log(primary, "this node serves on until shutdown-timeout");
+    client.check("SET key last", "OK");
+    client.check("SHUTDOWN ABORT", "ERR The shutdown cannot be aborted: the cluster is replacing this node.");
     cluster.stop(primary);
     let log = cluster.log(primary);
     assert!(!log.contains("writes wait until a replica has caught up"), "{log}");
@@ -378,4 +383,23 @@ fn a_primary_that_stops_holds_no_write_for_a_replica_that_hangs() {
     cluster.resume(replica);
     cluster.wait_until_healthy();
     cluster.client(cluster.primary_of("key")).check("GET key", "last");
+}
+
+#[test]
+fn a_replica_that_hangs_does_not_prevent_the_hand_over_to_another() {
+    let mut cluster = Cluster::start(3, &[("--cluster-replicas", "2"), SHORT_NODE_TIMEOUT]);
+    let primary = cluster.primary_of("key");
+    let [hung, healthy] = cluster.replicas_of(primary)[..] else { panic!("the shard has two replicas") };
+    let hung_id = cluster.id(hung);
+    cluster.pause(hung);
+    let mut client = cluster.client(primary);
+    client.check("SET key first", "OK");
+    cluster.wait_until("the replica is out of sync", |cluster| {
+        cluster.status_of(primary).is_some_and(|status| !status.in_sync.contains(&hung_id))
+    });
+    client.check("SET key last", "OK");
+    cluster.request_stop(primary);
+    cluster.wait_for_log(primary, "now a replica");
+    cluster.wait_for_log(healthy, "now the primary of its shard");
+    cluster.client(healthy).check("GET key", "last");
 }

@@ -20,6 +20,9 @@ const LIMIT_VALUES: usize = 1024;
 
 const PIPELINE_VALUES: usize = 16;
 
+/// 128 MiB, which is twice what a snapshot may keep of old values.
+const RESYNC_VALUES: usize = 2048;
+
 /// Listens for one replica, and passes it one value of the primary's bytes in each `value_time`.
 fn slow_link(primary: SocketAddr, value_time: Duration) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
@@ -171,4 +174,38 @@ fn a_stopping_primary_gives_up_on_a_stopped_replica() {
     primary.terminate();
     assert!(primary.wait_for_exit().success());
     assert!(primary.log().contains("a replica may lack the last writes"));
+}
+
+/// A primary with more data than a snapshot may keep of old values, and a replica that has begun to copy it over a link.
+fn resyncing_pair(flags: &[(&str, &str)], value_time: Duration) -> (Node, Node) {
+    let mut primary = ServerKind::Larder.start(&[flags, &[("--rdbcompression", "no")]].concat());
+    for key in 0..RESYNC_VALUES {
+        primary.check(&format!("SETRANGE {key} {} v", VALUE_BYTES - 1), &VALUE_BYTES.to_string());
+    }
+    let mut replica = ServerKind::Larder.start(&[]);
+    follow(&mut replica, slow_link(primary.address(), value_time));
+    wait_until("the snapshot is under way", || primary.text("INFO replication").contains("state=send_bulk"));
+    (primary, replica)
+}
+
+#[test]
+fn a_resync_over_a_slow_link_survives_a_change_of_every_key() {
+    let (mut primary, mut replica) = resyncing_pair(&[], VALUE_TIME);
+    for key in 0..RESYNC_VALUES {
+        primary.check(&format!("SET {key} new"), "OK");
+    }
+    settle(&mut [&mut primary, &mut replica]);
+    assert_eq!(primary.info_number("sync_full"), 1);
+    assert_eq!(check_same_data(&[&primary, &replica]), RESYNC_VALUES);
+}
+
+#[test]
+fn a_stopping_primary_saves_without_waiting_for_a_resync() {
+    // This link would need half an hour.
+    let flags = [("--save", "3600 1"), ("--shutdown-timeout", "1")];
+    let (mut primary, _replica) = resyncing_pair(&flags, Duration::from_secs(1));
+    primary.terminate();
+    assert!(primary.wait_for_exit().success());
+    let mut restarted = Node::start_with(&[("--dir", primary.folder().to_str().expect("its name is plain"))]);
+    restarted.check("DBSIZE", &RESYNC_VALUES.to_string());
 }

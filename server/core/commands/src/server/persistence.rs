@@ -116,7 +116,10 @@ pub const SHUTDOWN: Command = Command {
 fn shutdown(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let options = ShutdownOptions::read(args)?;
     if options.abort {
-        // A shutdown takes effect at once, so there is never one to abort.
+        if cx.engine.cluster.is_leaving() {
+            return Err(ErrorReply::text("ERR The shutdown cannot be aborted: the cluster is replacing this node."));
+        }
+        // Outside a cluster, a shutdown takes effect at once.
         return Err(ErrorReply::text("ERR No shutdown in progress."));
     }
     let is_busy = cx.engine.barrier.is_busy();
