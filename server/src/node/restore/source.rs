@@ -86,7 +86,7 @@ impl DataSource {
             );
             return Ok(Some(DataSource::Snapshot(snapshot)));
         }
-        if origin.is_without_aof && origin.made > changed {
+        if files.lack_writes_of(&snapshot) {
             tracing::warn!(
                 "{files} is loaded, although {path} was saved later, while appendonly was off. Writes in between are \
                  not loaded; to load them, stop with SHUTDOWN NOSAVE and start once with --load {}. The next save \
@@ -134,7 +134,14 @@ impl AofFiles {
 
     /// Whether the snapshot beside them has nothing that they lack.
     pub fn supersede(&self, snapshot: &Path) -> bool {
-        SnapshotOrigin::read(snapshot).made <= self.changed()
+        SnapshotOrigin::read(snapshot).made <= self.changed() && !self.lack_writes_of(snapshot)
+    }
+
+    /// Whether the snapshot was saved after they were turned off. Turning them on again would have written a new base, so
+    /// the time of their last change says nothing: a start that loads them changes it too.
+    fn lack_writes_of(&self, snapshot: &Path) -> bool {
+        let (origin, base) = (SnapshotOrigin::read(snapshot), &self.paths[0]);
+        origin.is_without_aof && origin.made >= SnapshotOrigin::read(base).made && modified(snapshot) > modified(base)
     }
 }
 

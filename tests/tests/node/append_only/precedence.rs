@@ -69,11 +69,13 @@ fn a_node_warns_of_a_snapshot_that_it_saved_after_the_file_was_turned_off() {
 
     node.check("CONFIG SET appendonly no", "OK");
     node.check("SET a new", "OK");
-    wait_for_a_later_second(launch.folder());
     node.check("SAVE", "OK");
-    restart(launch.folder(), &mut node, &ALWAYS);
-    node.check("GET a", "old");
-    assert!(node.log().contains(WARNING), "{}", node.log());
+    for _ in 0..2 {
+        restart(launch.folder(), &mut node, &ALWAYS);
+        node.check("GET a", "old");
+        assert!(node.log().contains(WARNING), "{}", node.log());
+        node.check("SET other 1", "OK");
+    }
 
     // The warning gives this advice.
     let snapshot = launch.folder().join("dump.rdb");
