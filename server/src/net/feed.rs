@@ -3,6 +3,7 @@
 //! One thread serves all replicas. Each snapshot is produced by a thread of its own.
 
 mod snapshot_queue;
+mod spool;
 
 use super::connection::{Connection, StreamClosed, WorkerScratch};
 use super::transport::{SendQueue, Transport};

@@ -153,7 +153,7 @@ pub fn send(
     if content == SnapshotContent::Functions {
         return send_functions(engine, version, at_start, sink);
     }
-    if engine.store.has_snapshot() {
+    if engine.store.has_snapshot() || engine.saves.is_stop_waiting.load(Relaxed) {
         return Err(busy());
     }
     let keys_max = usize::try_from(engine.settings.warm_keys()).unwrap_or(usize::MAX);

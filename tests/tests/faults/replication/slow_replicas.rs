@@ -4,9 +4,11 @@ use larder_tests::chain::{Resyncs, ServerKind, follow, settle};
 use larder_tests::digest::check_same_data;
 use larder_tests::http::{get, start_with_admin_port};
 use larder_tests::load::requests;
-use larder_tests::{Node, wait_until};
+use larder_tests::small_disk::{SmallDisk, with_small_disks};
+use larder_tests::{Launch, Node, wait_until};
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::path::Path;
 use std::time::Duration;
 use std::{io, thread};
 
@@ -201,11 +203,27 @@ fn a_resync_over_a_slow_link_survives_a_change_of_every_key() {
 
 #[test]
 fn a_stopping_primary_saves_without_waiting_for_a_resync() {
+    check_stop_during_resync(Launch::new().folder());
+}
+
+#[test]
+#[cfg_attr(missing = "namespaces", ignore = "needs namespaces")]
+fn a_resync_leaves_the_disk_to_the_save_of_a_stopping_primary() {
+    with_small_disks(|| {
+        let place = Launch::new();
+        let folder = place.folder().join("disk");
+        let _disk = SmallDisk::mount(&folder, RESYNC_VALUES * VALUE_BYTES / 1024 * 3 / 2);
+        check_stop_during_resync(&folder);
+    });
+}
+
+fn check_stop_during_resync(folder: &Path) {
+    let folder = ("--dir", folder.to_str().expect("temporary folders have plain names"));
+    let flags = [folder, ("--save", "3600 1"), ("--shutdown-timeout", "1")];
     // This link would need half an hour.
-    let flags = [("--save", "3600 1"), ("--shutdown-timeout", "1")];
     let (mut primary, _replica) = resyncing_pair(&flags, Duration::from_secs(1));
     primary.terminate();
     assert!(primary.wait_for_exit().success());
-    let mut restarted = Node::start_with(&[("--dir", primary.folder().to_str().expect("its name is plain"))]);
+    let mut restarted = Node::start_with(&[folder]);
     restarted.check("DBSIZE", &RESYNC_VALUES.to_string());
 }
