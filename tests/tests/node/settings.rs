@@ -1,7 +1,7 @@
 //! Files and settings that operators bring from other servers and other systems.
 #![cfg(target_os = "linux")]
 
-use larder_tests::{Launch, wait_until};
+use larder_tests::{Launch, Node, wait_until};
 use std::fs;
 use std::net::TcpListener;
 
@@ -36,6 +36,46 @@ fn files_mean_the_same_however_they_are_saved() {
         assert!(users.contains("-@all +ping +@search -vadd\n"), "{users}");
         node.check("AUTH app hush", "OK");
     }
+}
+
+#[test]
+fn a_mistyped_setting_stops_the_start_and_names_the_right_one() {
+    let included =
+        launch("redis.conf").file("redis.conf", "include more.conf\n").file("more.conf", "\napendonly yes\n");
+    for (launch, place, meant) in [
+        (launch("redis.conf").file("redis.conf", "save\napendonly yes\n"), "redis.conf:2: apendonly", "appendonly"),
+        (included, "more.conf:2: apendonly", "appendonly"),
+        (launch("node.toml").file("node.toml", "apendonly = true\n"), "node.toml:1: apendonly", "appendonly"),
+        (launch("redis-server --apendonly yes"), "--apendonly", "--appendonly"),
+        (launch("").env("LARDER_APENDONLY", "yes"), "LARDER_APENDONLY", "LARDER_APPENDONLY"),
+    ] {
+        let ended = launch.run();
+        let expected = format!("{place}: there is no such setting; did you mean {meant}?");
+        assert!(ended.status.code() == Some(1) && ended.stderr.contains(&expected), "{ended:?}");
+    }
+}
+
+/// Checks that Larder accepts a file with the name of each setting of a server, and the value that it has there.
+fn check_settings_are_known(mut server: Node) {
+    let reply = server.call("CONFIG GET *");
+    let words = reply.as_slice().expect("it is an array").iter();
+    let words: Vec<_> = words.map(|word| String::from_utf8_lossy(word.as_bytes().unwrap_or_default())).collect();
+    assert!(words.len() > 300, "{words:?}");
+    let text: String = words.chunks(2).map(|pair| format!("{} \"{}\"\n", pair[0], pair[1])).collect();
+    let ended = Launch::new().file("redis.conf", text).args("redis.conf config explain port").run();
+    assert!(ended.status.success(), "{ended:?}");
+}
+
+#[test]
+#[cfg_attr(missing = "redis-8", ignore = "needs redis-8")]
+fn every_setting_of_redis_is_known() {
+    check_settings_are_known(Node::redis_8(&[]));
+}
+
+#[test]
+#[cfg_attr(missing = "valkey-server", ignore = "needs valkey-server")]
+fn every_setting_of_valkey_is_known() {
+    check_settings_are_known(Node::valkey(&[]));
 }
 
 #[test]

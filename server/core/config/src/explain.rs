@@ -262,6 +262,8 @@ A setting can come from four sources. The first of them that contains it wins:
 3. a configuration file: `larder node.toml`, `larder redis.conf`, or `LARDER_CONFIG=node.toml`
 4. the default
 
+An unknown name stops the start. Since scripts have `LARDER_` variables too, one that resembles no setting is only logged.
+
 `larder config explain` prints the effective settings and their sources. Add `--json` for JSON.
 
 In a `node.toml`, a setting is in its table or at the top of the file:

@@ -198,7 +198,7 @@ fn interpret(
     parsed.append(variables);
     parsed.append(command_line.settings);
 
-    let ParsedSource { entries, mut errors, unknown, mut notices, empty_secrets } = parsed;
+    let ParsedSource { entries, mut errors, mut notices, empty_secrets } = parsed;
     let raw = RawConfig { entries, file };
     let (values, invalid_values) = checked::check(&raw, &machine);
     errors.extend(invalid_values);
@@ -212,10 +212,8 @@ fn interpret(
         notices.extend(ignored);
     }
     if !errors.is_empty() {
-        errors.extend(unknown);
         return Err(ConfigErrors { errors });
     }
-    notices.extend(unknown.iter().map(|error| format!("{error}; the line is ignored")));
     if let CliAction::Explain { name, json } = action {
         let printed = explain::explain(name.as_deref(), json, &values, &raw);
         return printed.map(Invocation::Print).map_err(|error| ConfigErrors { errors: vec![error] });
@@ -368,15 +366,9 @@ mod tests {
     }
 
     #[test]
-    fn unknown_settings_of_a_redis_conf_are_warnings() {
+    fn unknown_settings_of_a_redis_conf_are_errors() {
         let file = TempFile::new("unknown.conf", "port 7000\nnew-in-redis-9 yes\n");
-        let notices = run(&[file.path()], &[]).notices;
-        assert_eq!(notices.len(), 1);
-        assert!(
-            notices[0].ends_with(":2: new-in-redis-9: there is no such setting; the line is ignored"),
-            "{notices:?}"
-        );
-        let text = refused(&[file.path(), "--port", "x"]);
+        let text = refused(&[file.path()]);
         assert!(text.contains(":2: new-in-redis-9: there is no such setting"), "{text}");
     }
 

@@ -4,16 +4,26 @@
 use super::choices::{Access, NamedVariants};
 use super::kind::{SettingKind, SettingUnit};
 use super::row::{Effect, INT, LONG, MIB, Setting, bytes, choice, line, row, switch, text, timed, whole};
+use super::table;
 
-/// Directives of a `redis.conf` that are not settings. They are errors: ignoring them would leave the node open, or
-/// without a feature that its users rely on.
+/// Directives and settings of other servers that Larder lacks. They are errors: ignoring them would leave the node open, or
+/// without data or a feature that its users rely on.
 pub const DIRECTIVES: &[(&str, &str)] = &[
     ("loadmodule", "Larder loads no modules"),
     (
         "sentinel",
         "Larder has no Sentinel mode; nodes of a cluster fail over by themselves, and answer Sentinel's clients on sentinel-port",
     ),
+    ("preload-file", "use load, with the path of a snapshot or of a single append-only file"),
+    ("role", "Larder has no ACL roles; give each user the rules of its roles"),
+    ("tls-allowlist", NO_PEER_NAMES),
+    ("tls-expected-peer-name", NO_PEER_NAMES),
+    ("tls-groups", NO_GROUPS),
+    ("tls-groups-mode", NO_GROUPS),
 ];
+
+const NO_PEER_NAMES: &str = "Larder cannot restrict peers by name; trust a CA that signs only their certificates";
+const NO_GROUPS: &str = "Larder cannot restrict the groups of the key exchange";
 
 /// Settings that other servers and other versions of Redis have, and that have no meaning here. Files and command lines
 /// for those servers may contain them.
@@ -25,6 +35,8 @@ const OTHER_SERVERS: &[(&str, &[&str])] = &[
             "gopher-enabled",
             "list-max-ziplist-entries",
             "list-max-ziplist-value",
+            "lua-replicate-commands",
+            "really-use-vm",
             "vm-enabled",
             "vm-max-memory",
             "vm-max-threads",
@@ -36,20 +48,37 @@ const OTHER_SERVERS: &[(&str, &[&str])] = &[
     (
         "newer versions of Redis",
         &[
+            "backup-sealed-ttl",
+            "backupdirname",
+            "bitmap-default-roaring",
+            "cluster-bus-port-protected-mode",
             "cluster-slot-stats-enabled",
+            "config-rewrite-source-aware",
             "hash-max-template-entries",
             "hash-min-template-entries",
             "hash-rdb-load-max-template-entries",
             "hash-rdb-load-min-template-entries",
             "hash-rdb-load-template-disassembly-threshold",
+            "io-threads-client-types",
             "lua-enable-deprecated-api",
+            "maxmemory-eval-scripts",
+            "off-cpu-tracking",
+            "repl-compression",
+            "repl-compression-max-latency",
+            "stream-stats",
         ],
     ),
+    ("test builds of Redis", &["client-default-resp", "req-res-logfile"]),
+    ("Redis for Windows", &["heapdir", "maxheap", "persistence-available"]),
     (
         "Valkey",
         &[
             "active-defrag-cycle-us",
+            "aof-integrity-check",
+            "aof-offload-write-timeout",
+            "aof-replication-offset",
             "availability-zone",
+            "bio-aof-offload-enabled",
             "cluster-announce-client-ipv4",
             "cluster-announce-client-ipv6",
             "cluster-announce-client-port",
@@ -58,11 +87,16 @@ const OTHER_SERVERS: &[(&str, &[&str])] = &[
             "cluster-config-save-behavior",
             "cluster-manual-failover-timeout",
             "cluster-message-gossip-perc",
+            "cluster-replica-priority",
             "cluster-slot-migration-log-max-len",
+            "debug-context",
             "dual-channel-replication-enabled",
             "enable-debug-assert",
+            "enable-script-debug",
             "events-per-io-thread",
             "extended-redis-compatibility",
+            "forkless-infrastructure-enabled",
+            "forkless-policy",
             "hash-seed",
             "hotkeys-sampling-percentage",
             "hotkeys-window-seconds",
@@ -70,31 +104,71 @@ const OTHER_SERVERS: &[(&str, &[&str])] = &[
             "io-threads-always-active",
             "log-timestamp-format",
             "lua-enable-insecure-api",
+            "maxclients-reserved",
+            "maxmemory-scripts",
             "min-io-threads-avoid-copy-reply",
             "min-string-size-avoid-copy-reply",
             "min-string-size-avoid-copy-reply-threaded",
             "mptcp",
+            "priority-preemptive-poll-interval-us",
+            "priority-subnets",
             "rdma-bind",
             "rdma-completion-vector",
             "rdma-port",
             "rdma-rx-size",
             "repl-mptcp",
+            "repl-throttling-enabled",
             "slot-migration-max-failover-repl-bytes",
+            "tls-alt-cert-file",
+            "tls-alt-key-file",
+            "tls-alt-key-file-pass",
             "tls-auto-reload-interval",
         ],
     ),
     (
         "KeyDB",
         &[
+            "active-client-balancing",
             "active-replica",
+            "allow-rdb-resize-op",
+            "allow-write-during-load",
+            "db-s3-object",
+            "delete-on-evict",
+            "enable-async-commands",
+            "enable-async-rehash",
+            "enable-keydb-fastsync",
             "enable-motd",
+            "flash-disable-key-cache",
+            "force-backlog-disk-reserve",
+            "force-eviction-percent",
+            "is-flash-enabled",
+            "loading-process-events-interval-keys",
+            "max-rand-count",
+            "max-snapshot-slip",
+            "maxstorage",
             "min-clients-per-thread",
             "multi-master",
             "multi-master-no-forward",
+            "multithread-load-enabled",
+            "overload-protect-percent",
+            "prefetch-enabled",
+            "repl-backlog-disk-reserve",
+            "replica-quorum",
             "replica-weighting-factor",
             "scratch-file-path",
+            "semi-ordered-set-bucket-size",
             "server-thread-affinity",
+            "soft-shutdown",
+            "storage-cache-mode",
+            "storage-flush-period",
             "storage-memory-model",
+            "storage-provider",
+            "storage-provider-options",
+            "time-thread-priority",
+            "tls-auditlog-blocklist",
+            "tls-rotation",
+            "use-fork",
+            "version-override",
         ],
     ),
 ];
@@ -121,18 +195,21 @@ pub const INVALID_IS_SKIPPED: &[&str] = &[
     "unixsocketgroup",
 ];
 
-/// The starts of the settings of the modules that Redis bundles.
-const MODULE_SETTINGS: &[&str] = &["bf-", "cf-", "search-", "ts-"];
+/// The starts of the settings of the modules that Redis and Valkey bundle.
+const MODULE_SETTINGS: &[&str] = &["bf-", "bf.", "cf-", "json.", "rejson.", "search-", "search.", "ts-"];
 
 /// What to do instead of some of [`OTHER_SERVERS`], by the start of their names.
 const ADVICE: &[(&str, &str)] = &[
     ("availability-zone", "use cluster-zone"),
     ("bf-", "give BF.RESERVE the error rate, the capacity and the expansion"),
     ("cluster-announce-client-", "clients and nodes both use cluster-announce-ip and cluster-announce-port"),
+    ("cluster-bus-port-protected-mode", "cluster-secret protects the bus"),
     ("import-mode", "keys expire and are evicted during an import"),
     ("log-timestamp-format", "times in the log are in ISO 8601"),
     ("lua-enable-", "scripts have only the functions of Redis 7"),
+    ("persistence-available", "use save and appendonly"),
     ("rdma-", "Larder has no RDMA"),
+    ("tls-alt-", "all clients get the certificate in tls-cert-file"),
     ("tls-auto-reload-interval", "certificates are reloaded whenever they change"),
 ];
 
@@ -141,12 +218,23 @@ pub fn notice_of_other_server(name: &str) -> Option<String> {
     let name = name.to_ascii_lowercase();
     let server = match OTHER_SERVERS.iter().find(|(_, names)| names.contains(&name.as_str())) {
         Some((server, _)) => *server,
-        None if MODULE_SETTINGS.iter().any(|start| name.starts_with(start)) => "a module of Redis",
+        None if is_of_module(&name) => "a module",
         None => return None,
     };
     let advice = ADVICE.iter().find(|(start, _)| name.starts_with(start));
     let advice = advice.map_or(String::new(), |(_, advice)| format!("; {advice}"));
     Some(format!("this setting from {server} has no effect here{advice}"))
+}
+
+/// Whether a name in lower case is that of a module's setting. `ts-port` is not: it is a mistyped `tls-port`.
+fn is_of_module(name: &str) -> bool {
+    let is_mistyped_tls = name.strip_prefix("ts-").is_some_and(|rest| table::find(&format!("tls-{rest}")).is_some());
+    !is_mistyped_tls && MODULE_SETTINGS.iter().any(|start| name.starts_with(start))
+}
+
+/// The names that only other servers or versions have.
+pub fn names_of_other_servers() -> impl Iterator<Item = &'static str> {
+    OTHER_SERVERS.iter().flat_map(|(_, names)| names.iter().copied())
 }
 
 /// The notice for `loadmodule` with the file of a module whose commands Larder has. `None` for other modules.
@@ -303,12 +391,11 @@ pub(super) const NO_EFFECT: &[Setting] = &[
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::table::find;
 
     #[test]
     fn names_of_other_servers_are_not_settings() {
-        for name in OTHER_SERVERS.iter().flat_map(|(_, names)| *names) {
-            assert_eq!(find(name), None, "{name}");
+        for name in names_of_other_servers().chain(DIRECTIVES.iter().map(|(name, _)| *name)) {
+            assert_eq!(table::find(name), None, "{name}");
         }
     }
 }

@@ -44,7 +44,7 @@ impl Policies {
             }
             (_, own_value) => raw.source_of(*id).is_none() && *own_value == id.row().kind.default(machine),
         });
-        (policies, [parsed.errors, parsed.unknown, invalid].concat())
+        (policies, [parsed.errors, invalid].concat())
     }
 
     /// Sets these policies among a node's values. Its rules for other prefixes stay.

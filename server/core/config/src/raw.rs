@@ -95,8 +95,6 @@ impl RawConfig {
 pub struct ParsedSource {
     pub entries: Vec<RawSetting>,
     pub errors: Vec<ConfigError>,
-    /// Unknown settings of a `redis.conf`. They are ignored, with a message in the log.
-    pub unknown: Vec<ConfigError>,
     /// Messages for the log.
     pub notices: Vec<String>,
     /// Variables of secret settings that are set but empty, with their names.
@@ -108,7 +106,6 @@ impl ParsedSource {
     pub fn append(&mut self, mut other: ParsedSource) {
         self.entries.append(&mut other.entries);
         self.errors.append(&mut other.errors);
-        self.unknown.append(&mut other.unknown);
         self.notices.append(&mut other.notices);
         self.empty_secrets.append(&mut other.empty_secrets);
     }
@@ -172,7 +169,7 @@ pub fn similar_setting(name: &str) -> Option<&'static str> {
 }
 
 /// Whether an unknown name may be meant as a setting that protects the node. Ignoring it would leave the node open.
-pub(super) fn resembles_protection(name: &str) -> bool {
+fn resembles_protection(name: &str) -> bool {
     let name = name.to_ascii_lowercase().replace('_', "-");
     let protects = |id: SettingId| {
         let row = id.row();
@@ -214,8 +211,8 @@ pub fn split_args(id: SettingId, text: &str) -> Result<Vec<String>, &'static str
 /// Reads the environment variables that start with `LARDER_`.
 ///
 /// An empty variable counts as not set, because container templates omit variables that way. Those of secrets are noted
-/// in [`ParsedSource::empty_secrets`]. Unknown variables cause only a notice, unless they are about security.
-/// Those that Kubernetes sets for a service
+/// in [`ParsedSource::empty_secrets`]. Scripts and origins have variables with this prefix too, so an unknown one is an
+/// error only if it is a mistyped setting or about security. Those that Kubernetes sets for a service
 /// such as `larder` or `larder-admin` are ignored: `LARDER_SERVICE_HOST`, `LARDER_ADMIN_PORT=tcp://...` and others.
 pub fn variables(env: impl Iterator<Item = (OsString, OsString)>) -> (ParsedSource, Option<OsString>) {
     let (mut parsed, mut file) = (ParsedSource::default(), None);
@@ -285,12 +282,40 @@ fn variable(name: &str, value: OsString, parsed: &mut ParsedSource) {
         }
         (Some(_), None) => parsed.errors.push(ConfigError::new(name, "its value is not UTF-8")),
         (None, Some(text)) if is_service_address(name, text) || is_service_detail(name) => {}
-        (None, _) if is_unknown_protection(name) => {
-            let problem = "there is no such setting, and ignoring it may leave the node open; correct or unset it";
-            parsed.errors.push(ConfigError::new(name, problem));
-        }
-        (None, _) => parsed.notices.push(unknown_variable(name)),
+        (None, _) => unknown_variable(name, parsed),
     }
+}
+
+fn unknown_variable(name: &str, parsed: &mut ParsedSource) {
+    if let Some(meant) = mistyped_variable(name) {
+        let hint = Some(format!("did you mean {meant}?"));
+        parsed.errors.push(ConfigError { hint, ..ConfigError::new(name, "there is no such setting") });
+    } else if is_unknown_protection(name) {
+        let problem = "there is no such setting, and ignoring it may leave the node open; correct or unset it";
+        parsed.errors.push(ConfigError::new(name, problem));
+    } else {
+        parsed.notices.push(format!("{name} is ignored: there is no such setting"));
+    }
+}
+
+/// The variable from which an unknown one differs only by a typo, or by a `_FILE` that only secrets may have.
+fn mistyped_variable(variable: &str) -> Option<String> {
+    /// With more, `LARDER_SHOP_PASSWORD` of an origin would count as `LARDER_SITE_PASSWORD`.
+    const EDITS_MAX: usize = 2;
+    // Scripts name the program with this, and do not mean `LARDER_BIND`.
+    let typo = variable.strip_prefix("LARDER_").filter(|name| *name != "BIN")?.replace('_', "-");
+    let mut names = vec!["config".to_owned()];
+    for row in table::SETTINGS.iter() {
+        for name in row.names() {
+            names.push(name.replace('_', "-"));
+            if row.secret {
+                names.push(format!("{name}-file"));
+            }
+        }
+    }
+    let nearest = |typo: &str| suggest::nearest_within(typo, EDITS_MAX, names.iter().map(String::as_str));
+    let meant = nearest(&typo).or_else(|| nearest(typo.strip_suffix("-FILE")?))?;
+    Some(Setting::variable(meant))
 }
 
 /// Scripts and origins have variables of their own, such as `LARDER_BIN` and `LARDER_SHOP_PASSWORD`.
@@ -311,14 +336,6 @@ fn is_service_detail(name: &str) -> bool {
         name.split("_PORT_").skip(1).any(|rest| rest.starts_with(|first: char| first.is_ascii_digit()));
     let is_of_link = name.ends_with("_NAME") || name.contains("_ENV_");
     has_port_number || is_of_link || name.ends_with("_SERVICE_HOST") || name.contains("_SERVICE_PORT")
-}
-
-fn unknown_variable(name: &str) -> String {
-    let names: Vec<String> = SettingId::all().flat_map(|id| id.row().names()).map(Setting::variable).collect();
-    match suggest::nearest(name, names.iter().map(String::as_str)) {
-        Some(similar) => format!("{name} is ignored: there is no such setting; did you mean {similar}?"),
-        None => format!("{name} is ignored: there is no such setting"),
-    }
 }
 
 #[cfg(test)]
@@ -353,9 +370,28 @@ mod tests {
     }
 
     #[test]
-    fn unknown_variables_cause_notices() {
-        let text = "LARDER_MAXMEMROY is ignored: there is no such setting; did you mean LARDER_MAXMEMORY?";
-        assert_eq!(read(&[("LARDER_MAXMEMROY", "1gb")]).notices, [text]);
+    fn mistyped_variables_are_errors() {
+        for (name, meant) in [
+            ("APENDONLY", "APPENDONLY"),
+            ("PROT", "PORT"),
+            ("MAX_MEMORY_POLICY", "MAXMEMORY_POLICY"),
+            ("appendonly", "APPENDONLY"),
+            ("REQUIREPAS_FILE", "REQUIREPASS_FILE"),
+            ("CONFIG_FILE", "CONFIG"),
+        ] {
+            let errors = read(&[(format!("LARDER_{name}").as_str(), "1")]).errors;
+            let expected = format!("LARDER_{name}: there is no such setting; did you mean LARDER_{meant}?");
+            assert_eq!(errors.iter().map(ConfigError::to_string).collect::<Vec<_>>(), [expected]);
+        }
+    }
+
+    #[test]
+    fn variables_of_other_programs_cause_notices() {
+        for name in ["BIN", "URL", "HOST", "SERVER", "IMAGE", "VERSION", "PASSWORD", "SHOP_PASSWORD", "TEST_SEED"] {
+            let parsed = read(&[(format!("LARDER_{name}").as_str(), "1")]);
+            assert!(parsed.errors.is_empty(), "{:?}", parsed.errors);
+            assert_eq!(parsed.notices, [format!("LARDER_{name} is ignored: there is no such setting")]);
+        }
     }
 
     #[test]

@@ -4,7 +4,7 @@ use super::machine::HostResources;
 use super::raw::{self, ConfigError, ParsedSource, RawSetting, SettingSource};
 use super::table::{self, SettingId};
 use super::value::SettingValue;
-use super::{memory, no_effect, quoting, redis_lines};
+use super::{memory, no_effect, quoting, redis_lines, suggest};
 use larder_base::text_file;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -83,19 +83,20 @@ fn directive(mut args: Vec<String>, source: SettingSource, depth: usize, parsed:
         },
         (None, None) => match no_effect::notice_of_other_server(&name) {
             Some(notice) => parsed.notices.push(format!("{source}: {notice}")),
-            None if raw::resembles_protection(&name) || has_security_word(&name) => {
-                parsed.errors.push(ConfigError::unknown_setting(source, &name, ""));
-            }
-            None => parsed.unknown.push(ConfigError::unknown_setting(source, &name, "")),
+            None => parsed.errors.push(unknown_directive(source, &name)),
         },
     }
 }
 
-/// Whether an unknown name may be that of a protection in another server or version.
-fn has_security_word(name: &str) -> bool {
-    const WORDS: &[&str] =
-        &["acl", "auth", "cert", "ciphers", "encryption", "pass", "password", "secret", "ssl", "tls"];
-    name.to_ascii_lowercase().split(['-', '_', '.', '=']).any(|word| WORDS.contains(&word))
+/// The error for an unknown name. Besides a setting, the hint may be any other name that a `redis.conf` can have.
+fn unknown_directive(source: SettingSource, name: &str) -> ConfigError {
+    let settings = SettingId::all().flat_map(|id| id.row().names());
+    let names = settings.chain(["include", "loadmodule", UNSET]).chain(no_effect::names_of_other_servers());
+    let hint = match suggest::nearest(name, names) {
+        Some(similar) => format!("did you mean {similar}?"),
+        None => "correct or remove the line".to_owned(),
+    };
+    ConfigError { hint: Some(hint), ..ConfigError::new(source, "there is no such setting") }
 }
 
 /// Reads included files. As in Redis, relative paths start at the working directory, and a pattern may match no file.
@@ -331,33 +332,39 @@ mod tests {
 
     #[test]
     fn built_in_modules_and_settings_of_modules_cause_notices() {
-        let parsed = read(Path::new("redis.conf"), "loadmodule /opt/modules/rejson.so\nsearch-timeout 500\n");
-        assert_eq!((parsed.errors.len(), parsed.unknown.len(), parsed.notices.len()), (0, 0, 2));
-    }
-
-    #[test]
-    fn settings_of_hash_templates_cause_notices() {
-        let parsed = read(Path::new("redis.conf"), "hash-min-template-entries 4\n");
-        assert_eq!((parsed.errors.len(), parsed.unknown.len(), parsed.notices.len()), (0, 0, 1));
-    }
-
-    #[test]
-    fn unknown_settings_are_not_errors() {
-        let text = "prot 7000\nwhatever-this-is 1\nvm-enabled no\nprimaryauth x\n";
+        let text = "loadmodule /opt/modules/rejson.so\nsearch-timeout 500\nts-num-threads 3\njson.max-path-limit 9\n\
+                    bf.bloom-capacity 100\n";
         let parsed = read(Path::new("redis.conf"), text);
-        assert!(parsed.errors.is_empty(), "{:?}", parsed.errors);
+        assert_eq!((parsed.errors.len(), parsed.notices.len()), (0, 5));
+    }
+
+    #[test]
+    fn settings_of_other_servers_cause_notices() {
+        let parsed = read(Path::new("redis.conf"), "vm-enabled no\nprimaryauth x\n");
         assert_eq!(found(&parsed), [("masterauth", "x".to_owned())]);
         assert_eq!(
-            parsed.unknown.iter().map(ConfigError::to_string).collect::<Vec<_>>(),
-            [
-                "redis.conf:1: prot: there is no such setting; did you mean port?",
-                "redis.conf:2: whatever-this-is: there is no such setting",
-            ]
-        );
-        assert_eq!(
             parsed.notices,
-            ["redis.conf:3: vm-enabled: this setting from older versions of Redis has no effect here"]
+            ["redis.conf:1: vm-enabled: this setting from older versions of Redis has no effect here"]
         );
+        for name in ["hash-min-template-entries", "lua-replicate-commands", "backupdirname", "repl-compression"] {
+            let parsed = read(Path::new("redis.conf"), &format!("{name} 4\n"));
+            assert_eq!((parsed.errors.len(), parsed.notices.len()), (0, 1), "{name}");
+        }
+    }
+
+    #[test]
+    fn unknown_settings_are_errors_that_name_the_right_one() {
+        for (name, hint) in [
+            ("apendonly", "did you mean appendonly?"),
+            ("maxmemory_policy", "did you mean maxmemory-policy?"),
+            ("ts-port", "did you mean tls-port?"),
+            ("inculde", "did you mean include?"),
+            ("availabilty-zone", "did you mean availability-zone?"),
+            ("whatever-this-is", "correct or remove the line"),
+        ] {
+            let expected = format!("redis.conf:1: {name}: there is no such setting; {hint}");
+            assert_eq!(errors(&format!("{name} 1\n")), [expected]);
+        }
     }
 
     #[test]

@@ -2,8 +2,13 @@
 
 /// The most similar name, if it is plausible as a typo: at most a third of the letters may differ.
 pub fn nearest<'a>(typo: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    nearest_within(typo, usize::MAX, names)
+}
+
+/// Like [`nearest`], but at most `edits_max` letters may differ, however long the name is.
+pub fn nearest_within<'a>(typo: &str, edits_max: usize, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let typo = typo.to_ascii_lowercase();
-    let bound = (typo.chars().count() / 3).max(1);
+    let bound = (typo.chars().count() / 3).max(1).min(edits_max);
     let similar =
         names.map(|name| (distance(&typo, &name.to_ascii_lowercase()), name)).filter(|(edits, _)| *edits <= bound);
     similar.min().map(|(_, name)| name)
