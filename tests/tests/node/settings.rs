@@ -79,6 +79,16 @@ fn every_setting_of_valkey_is_known() {
 }
 
 #[test]
+fn a_redis_conf_without_a_policy_evicts_nothing() {
+    let mut node = launch("redis.conf").file("redis.conf", "maxmemory 8mb\nsave \"\"\n").node();
+    node.check("CONFIG GET maxmemory-policy", r#"["maxmemory-policy", "noeviction"]"#);
+    node.check_all(&["CONFIG SET compress-values no", "SET session 1 EX 1000"], "OK");
+    let is_refused = (0..100).any(|page| node.call(&format!("SETRANGE page:{page} 500000 x")).is_error());
+    assert!(is_refused);
+    assert_eq!((node.info_number("evicted_keys"), node.int("EXISTS session")), (0, 1));
+}
+
+#[test]
 fn an_empty_query_causes_a_warning() {
     let origins = "[origin.shop]\nurl = 'sqlite:shop.db'\n[[rule]]\npattern = 'all'\norigin = 'shop'\nquery = ' '\n";
     let node = launch("--origins origins.toml").file("shop.db", "").file("origins.toml", origins).node();

@@ -4,7 +4,7 @@ use super::explain::StyledText;
 use super::kind::SettingKind;
 use super::manual;
 use super::raw::{ConfigError, ErrorSubject, ParsedSource, RawSetting, SettingSource, split_args};
-use super::setting_flags::join_flag_args;
+use super::setting_flags::{is_redis_server, join_flag_args};
 use super::subcommand::{self, Subcommand, SubcommandCall};
 use super::suggest;
 use super::table::{Effect, SETTINGS, Setting, SettingId};
@@ -37,16 +37,19 @@ pub struct CommandLine {
     pub file: Option<OsString>,
     /// The settings among the flags, and errors in them.
     pub settings: ParsedSource,
+    /// Whether the program's name or its first argument is `redis-server` or the like.
+    pub is_for_redis: bool,
 }
 
 /// Parses a command line. The first argument is the name of the program.
 pub fn read(subcommands: &'static [Subcommand], args: Vec<OsString>) -> CommandLine {
     let command = command(subcommands);
     let mut parsed = ParsedSource::default();
+    let is_for_redis = args.iter().take(2).any(is_redis_server);
     let mut args = join_flag_args(&command, args, &mut parsed);
     if let Some(error) = unknown_command(&command, &args) {
         parsed.errors.push(error);
-        return CommandLine { action: CliAction::Run, file: None, settings: parsed };
+        return CommandLine { action: CliAction::Run, file: None, settings: parsed, is_for_redis };
     }
     help_as_flag(&command, &mut args);
     let (action, file) = match with_help_for(command, &args).try_get_matches_from(args) {
@@ -62,7 +65,7 @@ pub fn read(subcommands: &'static [Subcommand], args: Vec<OsString>) -> CommandL
             (CliAction::Run, None)
         }
     };
-    CommandLine { action, file, settings: parsed }
+    CommandLine { action, file, settings: parsed, is_for_redis }
 }
 
 /// Lists the settings in the help only if the command line runs a node. Commands accept them all the same.

@@ -195,6 +195,9 @@ fn interpret(
     }
     let (variables, named) = raw::variables(env.into_iter());
     let (mut parsed, file) = command_line.file.or(named).map_or_else(Default::default, |path| read_file(&path));
+    if command_line.is_for_redis && file.is_none() {
+        parsed.entries.insert(0, RawSetting::redis_policy());
+    }
     parsed.append(variables);
     parsed.append(command_line.settings);
 
@@ -234,7 +237,9 @@ fn read_file(path: &OsStr) -> (ParsedSource, Option<ConfigFile>) {
         let parsed = match read.map(|bytes| raw::decode(path, &bytes)) {
             Err(error) => unreadable(path, &error),
             Ok(Err(error)) => ParsedSource { errors: vec![error], ..ParsedSource::default() },
-            Ok(Ok(text)) => redis_conf::read(path, &text),
+            Ok(Ok(text)) => {
+                rewrite::read_text(&ConfigFile { path: path.to_owned(), format: ConfigFormat::RedisConf }, &text)
+            }
         };
         return (parsed, None);
     }
@@ -370,6 +375,29 @@ mod tests {
         let file = TempFile::new("unknown.conf", "port 7000\nnew-in-redis-9 yes\n");
         let text = refused(&[file.path()]);
         assert!(text.contains(":2: new-in-redis-9: there is no such setting"), "{text}");
+    }
+
+    #[test]
+    fn a_configuration_for_redis_gets_its_policy() {
+        let policy = |args: &[&str]| run(args, &[]).config.maxmemory_policy;
+        let (conf, toml) = (TempFile::new("policy.conf", "maxmemory 32mb\n"), TempFile::new("policy.toml", ""));
+        assert_eq!(policy(&[conf.path()]), EvictionPolicy::Noeviction);
+        assert_eq!(policy(&["redis-server", "--maxmemory", "32mb"]), EvictionPolicy::Noeviction);
+        assert_eq!(policy(&[conf.path(), "--maxmemory-policy", "allkeys-lru"]), EvictionPolicy::AllkeysLru);
+        let variable = [("LARDER_MAXMEMORY_POLICY", "allkeys-lru")];
+        assert_eq!(run(&["redis-server"], &variable).config.maxmemory_policy, EvictionPolicy::AllkeysLru);
+        let linked = read_on_host(MACHINE, std::iter::once("/usr/bin/valkey-server".into()), std::iter::empty());
+        let Ok(Invocation::Run(linked)) = linked else { panic!("{linked:?}") };
+        assert_eq!(linked.config.maxmemory_policy, EvictionPolicy::Noeviction);
+        let packaged = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../packaging/debian/larder.conf");
+        let default = Config::new(checked::SettingValues::defaults(&MACHINE)).maxmemory_policy;
+        assert_eq!(policy(&["--maxmemory", "32mb"]), default);
+        assert_eq!(policy(&["redis-server", toml.path()]), default);
+        assert_eq!(policy(&[packaged.to_str().unwrap()]), default);
+        let Ok(Invocation::Print(text)) = start(&[conf.path(), "config", "explain", "maxmemory-policy"], &[]) else {
+            panic!("it is not explained")
+        };
+        assert!(text.text(false).contains("value     noeviction\n  from      default of Redis\n"), "{text:?}");
     }
 
     #[test]

@@ -5,7 +5,7 @@
 
 use super::checked::{self, SettingValues};
 use super::machine::HostResources;
-use super::raw::{ConfigError, RawConfig};
+use super::raw::{ConfigError, RawConfig, SettingSource};
 use super::redis_conf;
 use super::table::SettingId;
 use super::value::SettingValue;
@@ -42,7 +42,10 @@ impl Policies {
                 rules.retain(|rule| own_rules.binary_search_by(|other| other.prefix.cmp(&rule.prefix)).is_err());
                 !rules.is_empty()
             }
-            (_, own_value) => raw.source_of(*id).is_none() && *own_value == id.row().kind.default(machine),
+            (_, own_value) => match raw.of(*id).next_back() {
+                None => *own_value == id.row().kind.default(machine),
+                Some(entry) => entry.source == SettingSource::RedisDefault && own_value.args() == entry.args,
+            },
         });
         (policies, [parsed.errors, invalid].concat())
     }
@@ -108,6 +111,16 @@ mod tests {
         let offer = "cluster-abandon-after 10\nrouting forward\nrule a: lease on\nrule b: lease on\n";
         joiner.inherit(&joiner.missing_policies(offer).0);
         assert_eq!(joiner.config(), node("routing redirect\nrule a: lease on\nrule b: ttl-jitter 5%\n").config());
+    }
+
+    #[test]
+    fn the_policy_of_redis_is_inherited_and_yields_to_that_of_the_cluster() {
+        let raw = RawConfig { entries: vec![crate::raw::RawSetting::redis_policy()], file: None };
+        let of_redis = LiveSettings::new(&Config::new(checked::check(&raw, &MACHINE).0), raw, MACHINE);
+        assert_eq!(node("").missing_policies(&of_redis.policies().text()).0.text(), "maxmemory-policy noeviction\n");
+        let offer = "maxmemory-policy allkeys-lru\n";
+        assert_eq!(of_redis.missing_policies(offer).0.text(), offer);
+        assert!(node("maxmemory-policy noeviction\n").missing_policies(offer).0.is_empty());
     }
 
     #[test]

@@ -17,13 +17,15 @@ pub enum SettingSource {
     Variable(String),
     /// A flag, without its dashes.
     Flag(String),
+    /// The default of Redis, in a configuration that was written for it. See [`RawSetting::redis_policy`].
+    RedisDefault,
 }
 
 impl SettingSource {
     /// Flags override variables, and variables override files.
     pub fn precedence(&self) -> u8 {
         match self {
-            SettingSource::File { .. } => 0,
+            SettingSource::RedisDefault | SettingSource::File { .. } => 0,
             SettingSource::Variable(_) => 1,
             SettingSource::Flag(_) => 2,
         }
@@ -36,6 +38,7 @@ impl fmt::Display for SettingSource {
             SettingSource::File { path, line, key } => write!(out, "{}:{line}: {key}", path.display()),
             SettingSource::Variable(name) => out.write_str(name),
             SettingSource::Flag(name) => write!(out, "--{name}"),
+            SettingSource::RedisDefault => out.write_str("default of Redis"),
         }
     }
 }
@@ -47,6 +50,15 @@ pub struct RawSetting {
     /// The arguments. An empty value is one empty argument.
     pub args: Vec<String>,
     pub source: SettingSource,
+}
+
+impl RawSetting {
+    /// The entry that precedes a configuration which was written for Redis. Its author relies on no key being evicted,
+    /// unless it names a policy.
+    pub(super) fn redis_policy() -> RawSetting {
+        let id = table::find("maxmemory-policy").expect("the table has this row");
+        RawSetting { id, args: vec!["noeviction".to_owned()], source: SettingSource::RedisDefault }
+    }
 }
 
 /// The format of a configuration file.
@@ -63,6 +75,13 @@ pub enum ConfigFormat {
 pub struct ConfigFile {
     pub path: PathBuf,
     pub format: ConfigFormat,
+}
+
+impl ConfigFile {
+    /// Whether the file counts as written for Redis. The `larder.conf` of the packages only has the same syntax.
+    pub(super) fn is_for_redis(&self) -> bool {
+        self.format == ConfigFormat::RedisConf && !self.path.ends_with("larder.conf")
+    }
 }
 
 /// Everything that the user wrote, in ascending order of precedence: the last entry for a setting wins.

@@ -89,7 +89,7 @@ pub fn is_accepted(name: &str, args: &str) -> bool {
         |word: &str, min: i64, max: i64| memory::parse_whole(word).is_some_and(|it| (min..=max).contains(&it));
     let is_name = |word: &str, signs: &str| word.chars().all(|it| it.is_ascii_alphanumeric() || signs.contains(it));
     match (name, words.as_slice()) {
-        ("maxmemory-policy", ["allkeys-larder"])
+        ("maxmemory-policy", ["larder" | "allkeys-larder"])
         | ("repl-diskless-load", ["flush-before-load"])
         | ("tls-auth-clients-user", ["URI"])
         | ("shutdown-on-sigint" | "shutdown-on-sigterm", ["save", "nosave", ..]) => false,

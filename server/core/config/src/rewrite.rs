@@ -2,7 +2,7 @@
 
 use super::checked::{self, Config, SettingValues};
 use super::machine::HostResources;
-use super::raw::{self, ConfigFile, ConfigFormat, ParsedSource, RawConfig, SettingSource};
+use super::raw::{self, ConfigFile, ConfigFormat, ParsedSource, RawConfig, RawSetting, SettingSource};
 use super::table::SettingId;
 use super::value::SettingValue;
 use super::{redis_conf, toml_file};
@@ -26,12 +26,16 @@ impl From<io::Error> for ConfigRewriteError {
     }
 }
 
-/// Reads the text of a configuration file in its format.
+/// Reads the text of a configuration file in its format, after the defaults that it implies.
 pub fn read_text(file: &ConfigFile, text: &str) -> ParsedSource {
-    match file.format {
+    let mut parsed = match file.format {
         ConfigFormat::Toml => toml_file::read(&file.path, text),
         ConfigFormat::RedisConf => redis_conf::read(&file.path, text),
+    };
+    if file.is_for_redis() {
+        parsed.entries.insert(0, RawSetting::redis_policy());
     }
+    parsed
 }
 
 /// Rewrites the file so that it yields `now`, given the defaults of this machine.
@@ -114,7 +118,6 @@ fn cannot_edit() -> ConfigRewriteError {
 mod tests {
     use super::*;
     use crate::live::LiveSettings;
-    use crate::raw::RawSetting;
     use crate::table;
     use crate::value::RuleLine;
     use std::fs;
@@ -233,6 +236,21 @@ mod tests {
         set(&live, &["maxmemory-samples", "64"]);
         live.rewrite().unwrap();
         assert!(file.text().starts_with("maxmemory-samples 64\n"), "{}", file.text());
+    }
+
+    #[test]
+    fn the_policy_of_a_redis_conf_is_written_only_if_it_is_not_that_of_redis() {
+        let file = TempConfigFile::new("policy.conf", ConfigFormat::RedisConf, "maxmemory 1gb\n");
+        let live = file.start(Vec::new());
+        live.rewrite().unwrap();
+        assert_eq!(file.text(), "maxmemory 1gb\n");
+        let default = table::find("maxmemory-policy").unwrap().row().kind.default_text();
+        for (policy, mark) in [(default.as_str(), "#larder-only: "), ("noeviction", "")] {
+            set(&live, &["maxmemory-policy", policy]);
+            live.rewrite().unwrap();
+            assert!(file.text().ends_with(&format!("REWRITE\n{mark}maxmemory-policy {policy}\n")), "{}", file.text());
+            assert_eq!(file.start(Vec::new()).config(), live.config());
+        }
     }
 
     #[test]

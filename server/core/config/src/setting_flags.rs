@@ -64,7 +64,7 @@ fn has_flag(command: &Command, name: &str) -> bool {
 }
 
 /// Whether an argument is the name of another server's program. Container settings repeat it in front of the flags.
-fn is_redis_server(arg: &OsString) -> bool {
+pub(crate) fn is_redis_server(arg: &OsString) -> bool {
     let name = Path::new(arg).file_name().and_then(OsStr::to_str);
     name.is_some_and(|name| ["redis-server", "valkey-server", "keydb-server"].contains(&name))
 }
