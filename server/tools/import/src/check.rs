@@ -1,5 +1,6 @@
 //! `--check`: reads both sides, and names what would not work.
 
+use crate::eviction::{self, PolicyFinding};
 use crate::feed::Feed;
 use crate::pair::{Pair, check_empty};
 use crate::side::{Request, Side, all_slots};
@@ -52,8 +53,9 @@ pub fn run(mut pair: Pair<'_>) -> Result<CheckReport, ImportError> {
     };
     report.check_target(&mut pair)?;
     report.check_commands(&mut pair)?;
-    report.survey_keys(&mut pair)?;
+    let lasting_collections = report.survey_keys(&mut pair)?;
     report.check_memory(&pair);
+    report.check_policies(&pair, lasting_collections);
     report.note_leftovers(&mut pair)?;
     Ok(report)
 }
@@ -98,8 +100,10 @@ impl CheckReport {
         Ok(())
     }
 
-    fn survey_keys(&mut self, pair: &mut Pair<'_>) -> Result<(), ImportError> {
+    /// Returns the number of keys that are no strings and have no TTL.
+    fn survey_keys(&mut self, pair: &mut Pair<'_>) -> Result<u64, ImportError> {
         let (mut feed, mut bytes) = (Feed::default(), 0);
+        let mut lasting_collections = 0;
         // The number of keys of each type, and one of them.
         let mut kinds: BTreeMap<String, (u64, Vec<u8>)> = BTreeMap::new();
         pair.target.databases.clear();
@@ -109,7 +113,8 @@ impl CheckReport {
             let progress =
                 Progress { scan: Some((self.keys, pair.source.key_count().max(self.keys))), ..Progress::default() };
             let sizes = Transfer { pair, database, watch: None, progress }.sizes(&batch.keys)?;
-            let requests: Vec<Request> = batch.keys.iter().map(|key| Request::new(key, &[b"TYPE", key])).collect();
+            let requests: Vec<Request> =
+                batch.keys.iter().map(|key| Request::new(key, &[b"TYPE", key]).and(&[b"PTTL", key])).collect();
             for ((key, size), replies) in batch.keys.iter().zip(sizes).zip(pair.source.run(database, &requests)?) {
                 let kind = match &replies[0] {
                     Reply::Simple(kind) if kind != "none" => kind.escape_ascii().to_string(),
@@ -119,6 +124,7 @@ impl CheckReport {
                 let size = if pair.sample.has_sizes { size.unwrap_or(0) } else { 0 };
                 self.keys += 1;
                 bytes += size;
+                lasting_collections += u64::from(kind != "string" && matches!(replies[1], Reply::Int(-1)));
                 kinds.entry(kind.clone()).or_insert_with(|| (0, key.clone())).0 += 1;
                 if size > self.largest.get(LARGEST_KEYS - 1).map_or(0, |least| least.bytes) {
                     self.largest.push(LargeKey { bytes: size, database, key: key.clone(), kind });
@@ -140,7 +146,8 @@ impl CheckReport {
                 self.problems.push(format!("keys of the type {kind} cannot be copied: {keys}, such as \"{example}\""));
             }
         }
-        self.check_largest(pair)
+        self.check_largest(pair)?;
+        Ok(lasting_collections)
     }
 
     fn check_largest(&mut self, pair: &mut Pair<'_>) -> Result<(), ImportError> {
@@ -171,16 +178,21 @@ impl CheckReport {
             let limit = rounded(limit);
             self.problems.push(format!("the keys take about {needed}, and the target's maxmemory is {limit}"));
         }
-        let policy =
-            |side: &Side| side.primaries.values().find_map(|info| info.get("maxmemory_policy").map(str::to_owned));
-        if let (Some(before), Some(after)) = (policy(source), policy(target))
-            && limit > 0
-            && (before == "noeviction" && after != before
-                || before.starts_with("volatile") && after.starts_with("allkeys"))
-        {
-            self.notes.push(format!(
-                "the source has maxmemory-policy {before}, and the target {after}, which evicts more. Job queues need noeviction"
-            ));
+    }
+
+    /// The primaries of a cluster may have different policies, so each is compared with all of the other side.
+    fn check_policies(&mut self, pair: &Pair<'_>, lasting_collections: u64) {
+        for source in pair.source.primaries.values() {
+            for target in pair.target.primaries.values() {
+                let (list, text) = match eviction::compare(source, target, lasting_collections) {
+                    Some(PolicyFinding::Note(text)) => (&mut self.notes, text),
+                    Some(PolicyFinding::Problem(text)) => (&mut self.problems, text),
+                    None => continue,
+                };
+                if !list.contains(&text) {
+                    list.push(text);
+                }
+            }
         }
     }
 

@@ -20,6 +20,7 @@ mod cutover;
 mod digest;
 mod endpoint;
 mod error;
+mod eviction;
 mod feed;
 mod flags;
 mod functions;

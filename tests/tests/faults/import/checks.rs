@@ -25,7 +25,7 @@ fn a_check_names_what_would_not_work() {
         "changes  reported by CLIENT TRACKING",
         "cutover  pauses writes by CLIENT PAUSE",
         ": the string \"large\" in database 0",
-        "note     the source has maxmemory-policy noeviction, and the target allkeys-larder",
+        "note     the source has maxmemory-policy noeviction, and the target larder. When it is full",
         "note     users are not copied: 1",
         "PROBLEM  the target is not empty",
         "PROBLEM  the source has keys in database 4",
@@ -37,6 +37,23 @@ fn a_check_names_what_would_not_work() {
     }
     target.check("KEYS *", r#"["old"]"#);
     source.check("SET unpaused 1", "OK");
+}
+
+#[test]
+fn a_check_compares_the_policies_without_config() {
+    let start =
+        |policy: &str| Node::start_with(&[("--maxmemory-policy", policy), ("--rename-command", "CONFIG HIDDEN")]);
+    let (mut keeping, evicting) = (start("noeviction"), start("allkeys-lru"));
+    let check = |source: &Node, target: &Node| Importer::between(source, target, "--check --replace").expect("checked");
+    run(&mut keeping, &["SET page 1", "RPUSH recent a", "EXPIRE recent 1000"]);
+    let checked = check(&keeping, &evicting);
+    assert_eq!(checked["problems"], serde_json::json!([]));
+    assert!(checked["notes"].to_string().contains("the target may evict any key, which the source keeps"), "{checked}");
+    run(&mut keeping, &["RPUSH jobs a"]);
+    let problems = check(&keeping, &evicting)["problems"].to_string();
+    assert!(problems.contains("job queues: 1. To prevent that, set maxmemory-policy noeviction"), "{problems}");
+    let notes = check(&evicting, &keeping)["notes"].to_string();
+    assert!(notes.contains("the target may refuse writes where the source evicts any key"), "{notes}");
 }
 
 #[test]
