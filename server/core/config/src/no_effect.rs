@@ -280,7 +280,8 @@ const BATCHES: &str = "Workers parse up to 128 requests ahead, and prefetch thei
 const ACCEPTOR: &str = "A dedicated thread accepts connections.";
 const FOR_TESTS: &str = "Redis has it for its own tests.";
 const NO_EVICTION: &str = "Replicas keep all keys of their primary; lower maxmemory there.";
-const GOES_ON: &str = "A replicated or recorded command that fails is logged, and the node goes on.";
+const GOES_ON: &str =
+    "A replicated command that fails is logged, and the node goes on. One in an append-only file stops the start.";
 const NO_CRASH_REPORT: &str = "A panic is caught and logged with the command's name, and the client gets an error.";
 const NO_PROCESS_TITLE: &str = "The process keeps its title.";
 

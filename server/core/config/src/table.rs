@@ -227,7 +227,8 @@ settings! {
     snapshot_keep: u64 = persistence("snapshot-keep", whole(7, 1, 100_000)),
     /// A snapshot from Larder, Redis or Valkey to load instead of the one in `dir`. It is never overwritten.
     load: Option<PathBuf> = persistence("load", text("")).restart(),
-    /// If the snapshot is damaged, load the part before the damage. The damaged file is kept under another name.
+    /// If the snapshot or an append-only file is damaged, load the part before the damage. Leave out recorded commands that
+    /// cannot be replayed, with their transactions. The original files are kept under other names.
     salvage: bool = persistence("salvage", switch(false)).restart(),
     /// Which snapshots and DUMP payloads are read: all whose parts are known, or with `strict` only those in known
     /// versions of the format.

@@ -1,14 +1,18 @@
 //! Loads append-only files: the base, then the commands since.
+//!
+//! A command that is unknown or fails stops the load. `salvage` leaves it out instead, with its whole transaction. That a
+//! command fails shows only when it has run, and cannot be undone. The files are then loaded again from their start: to
+//! find its offset, since commands normally run in batches, or to leave out the transaction that has half run.
+
+mod unreplayable;
 
 use super::source::AofFiles;
 use crate::net::replay::CommandReplay;
 use larder_base::number::parse_i64;
-use larder_commands::table;
 use larder_config::Config;
 use larder_engine::Engine;
 use larder_engine::access_args::DatabaseArgs;
 use larder_engine::aof::marks::StreamTracker;
-use larder_engine::command_info::CommandInfo;
 use larder_engine::databases::{self, MissingDatabase};
 use larder_engine::replication::Replication;
 use larder_engine::replication::RestoredStream;
@@ -18,6 +22,7 @@ use larder_operations::loading::{SnapshotLoadError, SnapshotLoader};
 use larder_operations::room;
 use larder_persist::aof::command_reader::{AofCommand, AofFormatError, CommandReader};
 use larder_replication::history::ReplicationHistory;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read};
@@ -25,6 +30,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
+use unreplayable::{FailureWatch, LeftOutCommands, UnreplayableCommand, find_command};
 
 /// Bytes to read at a time.
 const READ_BYTES: usize = 1 << 20;
@@ -65,6 +71,7 @@ pub enum AofLoadProblem {
     InvalidDatabase {
         offset: u64,
     },
+    Unreplayable(UnreplayableCommand),
     /// It ends within a command or a transaction.
     Truncated(IncompleteEnd),
     /// A command before this offset exceeds the limits for requests.
@@ -121,6 +128,13 @@ impl fmt::Display for AofLoadError {
                 f,
                 "the append-only file {file} is damaged at byte {offset}: the number of a database is invalid"
             )?,
+            AofLoadProblem::Unreplayable(command) => {
+                return write!(
+                    f,
+                    "the append-only file {file} cannot be replayed: {command}. Nothing was changed. --salvage yes starts \
+                     without such commands and their transactions, and keeps the files"
+                );
+            }
             AofLoadProblem::Truncated(end) => write!(
                 f,
                 "the append-only file {file} ends within the command or transaction at byte {}. If it is the last file, \
@@ -145,13 +159,6 @@ impl fmt::Display for AofLoadError {
 
 impl std::error::Error for AofLoadError {}
 
-/// Commands that Larder does not have.
-#[derive(Default)]
-struct UnknownCommands {
-    count: u64,
-    first: Option<(String, u64)>,
-}
-
 /// Loads append-only files. Returns how the node's own append-only file continues. The node stays dormant until the caller
 /// ends the replay.
 ///
@@ -163,7 +170,7 @@ pub fn load(engine: &Arc<Engine>, files: &AofFiles, config: &Config) -> Result<A
     tracing::info!(%files, "loading");
     // The files contain every deletion, so nothing may expire or be evicted until the node records its own.
     engine.barrier.run_exclusive(|| engine.replication.begin_replay(&engine.store));
-    let loaded = AofLoader::new(engine, files, config).load_all(files, config);
+    let loaded = AofLoader::new(engine, config).load_all(files);
     let Replication { follows_valkey, has_valkey_base, .. } = &engine.replication;
     has_valkey_base.store(follows_valkey.swap(false, Relaxed), Relaxed);
     let restart = |keeps_replaced| AofStart::Restart { replaced: files.manifest.clone(), keeps_replaced };
@@ -206,64 +213,114 @@ struct LoadedFiles {
 
 struct AofLoader<'a> {
     engine: &'a Arc<Engine>,
-    unknown: UnknownCommands,
-    /// Keys of types that Larder does not have.
-    unsupported: u64,
-    tracker: StreamTracker,
+    config: &'a Config,
+    /// Whether each command or transaction runs alone. That is slower, but tells which of them has failed.
+    is_stepwise: bool,
+    /// The transactions in which a command has failed, by their file and offset. Later passes leave them out.
+    failed_transactions: BTreeMap<(PathBuf, u64), UnreplayableCommand>,
+    failures: FailureWatch,
+    pass: LoadPass,
     reported: Instant,
 }
 
-impl<'a> AofLoader<'a> {
-    fn new(engine: &'a Arc<Engine>, files: &AofFiles, config: &Config) -> AofLoader<'a> {
-        let len = |path: &PathBuf| path.metadata().map_or(0, |data| data.len());
-        engine.loading.expect_bytes(files.paths.iter().map(len).sum());
-        let tracker = StreamTracker::new(config.repl_backlog_size.0);
-        AofLoader { engine, unknown: UnknownCommands::default(), unsupported: 0, tracker, reported: Instant::now() }
+/// The findings of one pass over all files.
+#[derive(Default)]
+struct LoadPass {
+    left_out: LeftOutCommands,
+    /// Keys of types that Larder does not have.
+    unsupported: u64,
+    tracker: StreamTracker,
+    /// Whether its result is void, and another pass has to follow.
+    is_void: bool,
+}
+
+/// The commands of a file that have been read, and have not run yet.
+struct PendingCommands<'a> {
+    replay: CommandReplay<'a>,
+    bytes: Vec<u8>,
+    /// How many of the bytes precede the open transaction.
+    complete: usize,
+    /// The offset of the open transaction.
+    transaction: Option<u64>,
+    /// The first unknown command after the complete ones.
+    unknown: Option<UnreplayableCommand>,
+    /// The last `SELECT`. Later commands rely on it even if its transaction is left out.
+    select: Vec<u8>,
+}
+
+impl<'a> PendingCommands<'a> {
+    fn new(engine: &'a Arc<Engine>) -> PendingCommands<'a> {
+        let replay = CommandReplay::new(engine);
+        PendingCommands { replay, bytes: Vec::new(), complete: 0, transaction: None, unknown: None, select: Vec::new() }
     }
 
-    fn load_all(mut self, files: &AofFiles, config: &Config) -> Result<LoadedFiles, AofLoadError> {
+    /// Runs the complete commands and transactions, which end before the offset `end`.
+    fn run(&mut self, end: u64) -> Result<(), AofLoadProblem> {
+        let complete = std::mem::take(&mut self.complete);
+        let ran = if complete == 0 { Ok(()) } else { self.replay.run(&self.bytes[..complete]) };
+        self.bytes.drain(..complete);
+        ran.map_err(|_| AofLoadProblem::TooLarge { offset: end })
+    }
+}
+
+impl<'a> AofLoader<'a> {
+    fn new(engine: &'a Arc<Engine>, config: &'a Config) -> AofLoader<'a> {
+        AofLoader {
+            engine,
+            config,
+            is_stepwise: config.salvage,
+            failed_transactions: BTreeMap::new(),
+            failures: FailureWatch::new(engine),
+            pass: LoadPass::default(),
+            reported: Instant::now(),
+        }
+    }
+
+    fn load_all(mut self, files: &AofFiles) -> Result<LoadedFiles, AofLoadError> {
+        let engine = self.engine;
+        let len = |path: &PathBuf| path.metadata().map_or(0, |data| data.len());
+        loop {
+            engine.loading.expect_bytes(files.paths.iter().map(len).sum());
+            let tracker = StreamTracker::new(self.config.repl_backlog_size.0);
+            self.pass = LoadPass { tracker, ..LoadPass::default() };
+            let loaded = self.load_files(files);
+            if !self.pass.is_void {
+                let LoadPass { left_out, unsupported, tracker, .. } = self.pass;
+                left_out.log();
+                let is_complete = left_out.is_empty() && unsupported == 0;
+                return loaded.map(|bytes| LoadedFiles { is_complete, bytes, stream: tracker.finish() });
+            }
+            tracing::info!(%files, "loading again, because a recorded command has failed");
+            self.is_stepwise = true;
+            engine.barrier.run_exclusive(|| {
+                larder_operations::databases::flush(engine, None);
+                engine.functions.clear();
+            });
+        }
+    }
+
+    /// Makes one pass over the files. Returns the length of their complete parts.
+    fn load_files(&mut self, files: &AofFiles) -> Result<u64, AofLoadError> {
+        let engine = self.engine;
+        let config = self.config;
         let mut bytes = 0;
         for (number, path) in files.paths.iter().enumerate() {
-            let fail = |problem| AofLoadError {
-                path: path.clone(),
-                problem,
-                keys: self.engine.store.totals().keys.iter().sum(),
-            };
+            let fail =
+                |problem| AofLoadError { path: path.clone(), problem, keys: engine.store.totals().keys.iter().sum() };
             let end = self.load_file(path).map_err(fail)?;
             bytes += end.offset;
             if end.offset == end.len {
                 continue;
             }
             accept_end(path, &end, number + 1 == files.paths.len(), config).map_err(fail)?;
-            if files.manifest.is_some() && config.appendonly && config.load.is_none() {
+            let is_salvaged = self.pass.is_void || !self.pass.left_out.is_empty();
+            if files.manifest.is_some() && config.appendonly && config.load.is_none() && !is_salvaged {
                 // New commands follow the last complete one.
                 let cut = OpenOptions::new().write(true).open(path).and_then(|file| file.set_len(end.offset));
                 cut.map_err(|error| fail(AofLoadProblem::Unreadable(error)))?;
             }
         }
-        if let Some((name, offset)) = &self.unknown.first {
-            let count = self.unknown.count;
-            tracing::warn!(
-                "{count} commands are unknown here, and were left out; the first is {name} at byte {offset}"
-            );
-        }
-        let failed = self.failed_commands();
-        if !failed.is_empty() {
-            tracing::warn!("recorded commands have failed here, and were left out: {}", failed.join(", "));
-        }
-        let is_complete = self.unknown.count == 0 && self.unsupported == 0 && failed.is_empty();
-        Ok(LoadedFiles { is_complete, bytes, stream: self.tracker.finish() })
-    }
-
-    /// The commands that failed during the replay, also in transactions, each with its count.
-    fn failed_commands(&self) -> Vec<String> {
-        let counters = self.engine.stats.worker(self.engine.follow_thread_index());
-        let describe = |info: &CommandInfo| {
-            let of_command = counters.of(info.stats_index);
-            let count = of_command.failed.get() + of_command.rejected.get();
-            (count > 0).then(|| format!("{} ({count})", info.name))
-        };
-        table::all_with_subcommands().filter_map(describe).collect()
+        Ok(bytes)
     }
 
     /// Loads a file. Returns where its incomplete end starts: at its length, if it is complete.
@@ -293,15 +350,14 @@ impl<'a> AofLoader<'a> {
                 }
             }
             self.engine.replication.follows_valkey.store(loader.precedes_valkey_stream, Relaxed);
-            self.unsupported += loader.unsupported_keys();
+            self.pass.unsupported += loader.unsupported_keys();
             reader = CommandReader::at(len - loader.reader.unread().len() as u64);
             head = loader.reader.unread().to_vec();
         }
         reader.feed(&head);
-        let mut replay = CommandReplay::new(self.engine);
-        let mut transaction = None;
+        let mut pending = PendingCommands::new(self.engine);
         let damage = loop {
-            match self.run_available(&mut reader, &mut replay, &mut transaction) {
+            match self.run_available(path, &mut reader, &mut pending) {
                 Err(AofLoadProblem::Format(error)) => {
                     // The rest only counts for the length.
                     while !self.read(&mut file, &mut buffer, &mut len)?.is_empty() {}
@@ -314,7 +370,7 @@ impl<'a> AofLoader<'a> {
                 read => reader.feed(read),
             }
         };
-        Ok(IncompleteEnd { offset: transaction.unwrap_or(reader.offset()), len, damage })
+        Ok(IncompleteEnd { offset: pending.transaction.unwrap_or(reader.offset()), len, damage })
     }
 
     fn read<'b>(&mut self, file: &mut File, buffer: &'b mut [u8], len: &mut u64) -> Result<&'b [u8], AofLoadProblem> {
@@ -329,45 +385,94 @@ impl<'a> AofLoader<'a> {
         Ok(&buffer[..read])
     }
 
-    /// Runs all complete commands, also those before a problem. `transaction` is the start of the open transaction, whose
-    /// commands are only queued.
+    /// Runs all complete commands and transactions, also those before a problem.
     fn run_available(
         &mut self,
+        path: &Path,
         reader: &mut CommandReader,
-        replay: &mut CommandReplay<'_>,
-        transaction: &mut Option<u64>,
+        pending: &mut PendingCommands<'_>,
     ) -> Result<(), AofLoadProblem> {
-        let mut commands = Vec::new();
-        let collected = self.collect_commands(reader, &mut commands, transaction);
-        let ran = if commands.is_empty() { Ok(()) } else { replay.run(&commands) };
+        let collected = self.collect_commands(path, reader, pending);
+        let ran = pending.run(reader.offset());
         room::make_after_inflow(self.engine);
-        ran.map_err(|_| AofLoadProblem::TooLarge { offset: reader.offset() }).and(collected)
+        if !self.is_stepwise
+            && let Some(name) = self.failures.take(self.engine)
+        {
+            // The next pass finds the offset within this batch.
+            self.pass.is_void = true;
+            return Err(AofLoadProblem::Unreplayable(UnreplayableCommand::failed(name, reader.offset(), false)));
+        }
+        ran.and(collected)
     }
 
-    /// Appends the complete commands up to the first problem to `commands`.
+    /// Adds the commands up to the first problem to `pending`.
     fn collect_commands(
         &mut self,
+        path: &Path,
         reader: &mut CommandReader,
-        commands: &mut Vec<u8>,
-        transaction: &mut Option<u64>,
+        pending: &mut PendingCommands<'_>,
     ) -> Result<(), AofLoadProblem> {
         while let Some(command) = reader.next_command().map_err(AofLoadProblem::Format)? {
-            let found = table::find(command.name).or_else(|| table::find_renamed(command.name));
-            if let Some(info) = found {
-                check_databases(self.engine, info.row.databases, &command)?;
-                if info.row.flags.contains(Flags::STARTS_TRANSACTION) {
-                    transaction.get_or_insert(command.offset);
-                } else if info.row.flags.contains(Flags::ENDS_TRANSACTION) {
-                    *transaction = None;
+            let flags = match find_command(&command) {
+                Ok(info) => {
+                    check_databases(self.engine, info.row.databases, &command)?;
+                    info.row.flags
                 }
-                commands.extend_from_slice(command.bytes);
-            } else {
-                self.unknown.count += 1;
-                let name = || String::from_utf8_lossy(command.name).into_owned();
-                self.unknown.first.get_or_insert_with(|| (name(), command.offset));
+                Err(unknown) if self.config.salvage => {
+                    pending.unknown.get_or_insert(unknown);
+                    Flags::empty()
+                }
+                Err(unknown) => return Err(AofLoadProblem::Unreplayable(unknown)),
+            };
+            let start = pending.transaction.unwrap_or(command.offset);
+            if flags.contains(Flags::STARTS_TRANSACTION) {
+                pending.transaction = Some(start);
+            } else if flags.contains(Flags::ENDS_TRANSACTION) {
+                pending.transaction = None;
             }
-            let selects_database = found.is_some_and(|info| info.row.flags.contains(Flags::SELECTS_DATABASE));
-            self.tracker.add(&command, selects_database, transaction.is_some());
+            let selects_database = flags.contains(Flags::SELECTS_DATABASE);
+            if selects_database {
+                command.bytes.clone_into(&mut pending.select);
+            }
+            pending.bytes.extend_from_slice(command.bytes);
+            self.pass.tracker.add(&command, selects_database, pending.transaction.is_some());
+            if pending.transaction.is_some() {
+                continue;
+            }
+            if self.is_stepwise {
+                self.run_step(path, start, &command, pending)?;
+            } else {
+                pending.complete = pending.bytes.len();
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs the pending command or transaction, from the offset `start` to the command `last`, or leaves it out.
+    fn run_step(
+        &mut self,
+        path: &Path,
+        start: u64,
+        last: &AofCommand<'_>,
+        pending: &mut PendingCommands<'_>,
+    ) -> Result<(), AofLoadProblem> {
+        let place = (path.to_owned(), start);
+        if let Some(command) = pending.unknown.take().or_else(|| self.failed_transactions.get(&place).cloned()) {
+            self.pass.left_out.add(path, command);
+            pending.bytes.clone_from(&pending.select);
+        }
+        pending.complete = pending.bytes.len();
+        pending.run(last.offset + last.bytes.len() as u64)?;
+        let Some(name) = self.failures.take(self.engine) else { return Ok(()) };
+        let is_transaction = start < last.offset;
+        let command = UnreplayableCommand::failed(name, start, is_transaction);
+        if !self.config.salvage {
+            return Err(AofLoadProblem::Unreplayable(command));
+        }
+        if is_transaction {
+            self.pass.is_void |= self.failed_transactions.insert(place, command).is_none();
+        } else {
+            self.pass.left_out.add(path, command);
         }
         Ok(())
     }

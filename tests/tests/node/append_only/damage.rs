@@ -1,7 +1,7 @@
 //! Files that are incomplete, damaged, or written by hand.
 
 use crate::append_only::{ALWAYS, aof_folder, names, recorded, restart, start_in};
-use larder_tests::{Launch, Node};
+use larder_tests::{Launch, Node, wait_until};
 use std::fs;
 use std::time::{Duration, SystemTime};
 
@@ -131,11 +131,57 @@ fn a_missing_database_stops_the_start() {
 }
 
 #[test]
-fn failed_commands_are_reported_and_their_files_kept() {
-    let launch = with_files(b"", &recorded(&["SET a 1", "MULTI", "LPUSH a 2", "EXEC"]));
-    let node = start_in(launch.folder(), &ALWAYS);
-    assert!(node.log().contains("were left out: lpush (1)"), "{}", node.log());
-    assert!(names(&aof_folder(launch.folder())).iter().any(|name| name.contains("incr.aof.kept-")));
+fn a_command_that_cannot_be_replayed_stops_the_start() {
+    // The first command has 27 bytes, and `MULTI` has 15.
+    let cases: [(&[&str], &str); 6] = [
+        (&["TS.ADD j 1 1"], "TS.ADD at byte 27 is an unknown command"),
+        (&["MULTI", "TS.ADD j 1 1", "SET c 3", "EXEC"], "TS.ADD at byte 42 is an unknown command"),
+        (&["XGROUP RENAME s g h"], "XGROUP RENAME at byte 27 is an unknown command"),
+        (&["SET c"], "SET at byte 27 fails"),
+        (&["SET c 3 NEWER"], "SET at byte 27 fails"),
+        (&["MULTI", "SET c 3", "LPUSH a 2", "EXEC"], "LPUSH in the transaction at byte 27 fails"),
+    ];
+    for (commands, expected) in cases {
+        // Otherwise the incomplete end would be cut off.
+        let increment = [recorded(&["SET a 1"]), recorded(commands), recorded(&["SET b 2", "MULTI"])].concat();
+        let place = with_files(b"", &increment);
+        let stderr = refused(Launch::new(), &format!("--dir {}", place.folder().display()));
+        for part in [&format!("{PREFIX}.1.incr.aof cannot be replayed: {expected}"), "--salvage yes"] {
+            assert!(stderr.contains(part), "{part}: {stderr}");
+        }
+        let folder = aof_folder(place.folder());
+        assert_eq!(fs::read(folder.join(format!("{PREFIX}.1.incr.aof"))).unwrap(), increment);
+        assert_eq!(names(&folder).len(), 3, "{:?}", names(&folder));
+    }
+}
+
+#[test]
+fn salvage_leaves_out_whole_transactions_and_keeps_the_files() {
+    let base = recorded(&["INCR count", "TS.ADD j 1 1", "SET text 1", "LPUSH text 2"]);
+    let increment = [
+        recorded(&["MULTI", "SET half 1", "SADD text 2", "INCR count", "EXEC"]),
+        recorded(&["MULTI", "INCR count", "SET whole 1", "EXEC"]),
+        recorded(&["MULTI", "SET half 1", "SELECT 3", "TS.ADD j 2 2", "SET half 1", "EXEC"]),
+        recorded(&["SET later 1", "MULTI"]),
+    ]
+    .concat();
+    let launch = with_files(&base, &increment);
+    let mut node = start_in(launch.folder(), &SALVAGE);
+    for part in
+        ["because of TS.ADD: 2", "TS.ADD at byte 25", "because of LPUSH: 1", "SADD in the transaction at byte 0"]
+    {
+        wait_until(part, || node.log().contains(part));
+    }
+    let folder = aof_folder(launch.folder());
+    for (name, bytes) in [("base.aof.kept-", &base), ("incr.aof.kept-", &increment)] {
+        let kept = names(&folder).into_iter().find(|kept| kept.contains(name)).expect("it is kept");
+        assert_eq!(&fs::read(folder.join(kept)).unwrap(), bytes);
+    }
+    // The next start needs no salvage.
+    restart(launch.folder(), &mut node, &ALWAYS);
+    node.check("MGET count text half whole later", r#"["2", "1", nil, "1", nil]"#);
+    node.check("SELECT 3", "OK");
+    node.check("MGET half later", r#"[nil, "1"]"#);
 }
 
 #[test]
@@ -178,15 +224,6 @@ fn an_unreadable_manifest_is_reported() {
     let launch = with_files(b"", b"").file(&format!("appendonlydir/{PREFIX}.manifest"), "file x\n");
     let stderr = refused(launch, "");
     assert!(stderr.contains("appendonly.aof.manifest: line 1: expected"), "{stderr}");
-}
-
-#[test]
-fn unknown_commands_are_left_out_and_their_files_kept() {
-    let launch = with_files(&recorded(&["SET a 1", "TS.ADD j 1 1"]), &recorded(&["SET b 2"]));
-    let mut node = start_in(launch.folder(), &ALWAYS);
-    node.check("MGET a b", r#"["1", "2"]"#);
-    assert!(node.log().contains("the first is TS.ADD at byte 27"), "{}", node.log());
-    assert!(names(&aof_folder(launch.folder())).iter().any(|name| name.contains("base.aof.kept-")));
 }
 
 #[test]
