@@ -15,7 +15,7 @@ pub const DIRECTIVES: &[(&str, &str)] = &[
         "Larder has no Sentinel mode; nodes of a cluster fail over by themselves, and answer Sentinel's clients on sentinel-port",
     ),
     ("preload-file", "use load, with the path of a snapshot or of a single append-only file"),
-    ("role", "Larder has no ACL roles; give each user the rules of its roles"),
+    ("role", "Larder has no ACL roles; give each user the rules of its roles, or write rule for a cache rule"),
     ("tls-allowlist", NO_PEER_NAMES),
     ("tls-expected-peer-name", NO_PEER_NAMES),
     ("tls-groups", NO_GROUPS),

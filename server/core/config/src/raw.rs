@@ -17,7 +17,7 @@ pub enum SettingSource {
     Variable(String),
     /// A flag, without its dashes.
     Flag(String),
-    /// The default of Redis, in a configuration that was written for it. See [`RawSetting::redis_policy`].
+    /// The default of Redis, in a configuration that was written for it.
     RedisDefault,
 }
 
