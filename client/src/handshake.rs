@@ -76,8 +76,7 @@ pub(crate) fn steps(options: &Options, hello: Option<u8>) -> Vec<HandshakeComman
     if options.database != 0 {
         add(HandshakeCommandKind::Required, cmd("SELECT").arg(options.database));
     }
-    // Larder forwards commands for clients that do not seem to support clusters. This command enables redirections,
-    // which are faster.
+    // Only the node of a cluster accepts these.
     add(
         HandshakeCommandKind::Cluster,
         if options.reads == Reads::Primary { cmd("READWRITE") } else { cmd("READONLY") },

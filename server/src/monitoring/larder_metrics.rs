@@ -129,12 +129,6 @@ fn info_numbers(fields: &InfoFields, out: &mut Exposition) {
             "Times that a client's writes have waited for a slow replica.",
         ),
         (
-            "larder_pooled_connections",
-            "larder_pooled_connections_total",
-            Counter,
-            "Connections that seem to belong to a cluster client, and whose commands were forwarded.",
-        ),
-        (
             "larder_cross_slot_commands",
             "larder_cross_slot_commands_total",
             Counter,

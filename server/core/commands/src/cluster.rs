@@ -72,7 +72,6 @@ pub fn view(cx: &Ctx<'_>) -> Result<Arc<ClusterView>, ErrorReply> {
 
 fn ok(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
     view(cx)?;
-    cx.session.note_cluster_client(cx.engine);
     cx.reply.ok();
     REPLIED
 }
@@ -94,7 +93,6 @@ fn read_replica(cx: &mut Ctx<'_>, may: bool) -> Outcome {
     if !cx.session.client.follows_redirects.load(Relaxed) {
         view(cx)?;
     }
-    cx.session.note_cluster_client(cx.engine);
     cx.session.client.reads_replica.store(may, Relaxed);
     if may && cx.engine.store.is_replica() {
         cx.engine.replication.inflow.note_reader(cx.engine.clock.steady_ms());

@@ -267,7 +267,6 @@ fn reset(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
     cx.session.log_in(&cx.engine.users.default_user());
     cx.session.set_authenticated(!cx.engine.users.need_login());
     cx.session.replies = ReplyMode::On;
-    cx.session.cluster.is_cluster_client = false;
     cx.session.connection_permits.clear();
     cx.reply.simple("RESET");
     REPLIED

@@ -217,15 +217,11 @@ named_variants! {
 
 named_variants! {
     /// What to do with commands whose keys are on another node of the cluster.
-    #[derive(Default)]
     pub enum Routing {
         /// Reply with `MOVED`.
         Redirect = "redirect",
         /// Forward them. Commands without keys then apply to the whole cluster.
         Forward = "forward",
-        /// Forward them, unless the connection has shown that it belongs to a cluster client.
-        #[default]
-        Auto = "auto",
     }
 }
 

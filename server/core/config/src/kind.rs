@@ -1,5 +1,6 @@
 //! The kinds of settings: what each accepts, its default, and Redis's error messages.
 
+use super::choices::{NamedVariants, Routing};
 use super::machine::HostResources;
 use super::memory;
 use super::site_peers::{SiteSettingError, parse_site_peers};
@@ -283,6 +284,9 @@ impl SettingKind {
             SettingKind::MemoryOrAutomatic { min } => amount(word, min),
             SettingKind::MemoryOfMachine { .. } => amount_of(word, machine.memory),
             SettingKind::MemoryOrPercent => amount_or_percent(word),
+            SettingKind::Choice { choices, .. } if choices == Routing::NAMES && word.eq_ignore_ascii_case("auto") => {
+                Err(SettingValueError::RoutingAuto)
+            }
             SettingKind::Choice { choices, .. } => one_of(word, choices).map(SettingValue::Choice),
             SettingKind::Events => events(word),
             _ => Ok(SettingValue::Text(word.to_owned())),
@@ -316,6 +320,11 @@ pub enum SettingValueError {
     /// The value is none of these choices.
     #[error("argument(s) must be one of the following: {}", .0.join(", "))]
     Choice(&'static [&'static str]),
+    #[error(
+        "routing auto was removed. By default, port is Redis Cluster. For clients that need one server, set \
+         forward-port and connect them there, or set routing forward"
+    )]
+    RoutingAuto,
     #[error("at least one address is needed")]
     NoAddress,
     /// This argument is not an address.

@@ -512,10 +512,10 @@ settings! {
     /// Let a primary without its lease answer reads, except at the durability `quorum`. They may be stale, as another node
     /// may have taken over.
     cluster_allow_reads_when_down: bool = row("cluster", "cluster-allow-reads-when-down", switch(false)).inherited(),
-    /// What to do with commands whose keys are on another node. `redirect` replies with `MOVED`, like Redis Cluster.
-    /// `forward` forwards them, and applies `DBSIZE`, `SCAN`, `FLUSHALL` and the like to all nodes. `auto` forwards
-    /// them, except on connections that have sent a command that marks a cluster client, such as `CLUSTER SLOTS`.
-    routing: Routing = row("cluster", "routing", choice("auto", Routing::NAMES)).inherited(),
+    /// What `port`, `tls-port` and `unixsocket` do with commands whose keys are on another node. `redirect` replies with
+    /// `MOVED`, like Redis Cluster. `forward` forwards them, and applies `DBSIZE`, `SCAN`, `FLUSHALL` and the like to all
+    /// shards, like one server.
+    routing: Routing = row("cluster", "routing", choice("redirect", Routing::NAMES)).inherited(),
     /// A second port, on which the cluster is one standalone server, for clients without cluster support. 0 means none.
     forward_port: u16 = cluster("forward-port", whole(0, 0, 65535)),
     /// Like `forward-port`, with TLS. It needs `tls-port`, whose certificates it uses.

@@ -72,8 +72,6 @@ pub struct Client {
     pub maintenance: AtomicBool,
     /// Whether it has asked for an address in `MOVING` notifications.
     pub wants_moving_address: AtomicBool,
-    /// Whether its commands were forwarded to other nodes, and it has not identified itself as a cluster client since.
-    pub is_forwarded: AtomicBool,
     /// Whether one of its forwarded requests must be sent again before any other leaves this node.
     pub has_refused_request: AtomicBool,
     pub subscribed: Subscribed,
@@ -236,7 +234,6 @@ impl Client {
             is_relay: AtomicBool::new(false),
             maintenance: AtomicBool::new(false),
             wants_moving_address: AtomicBool::new(false),
-            is_forwarded: AtomicBool::new(false),
             has_refused_request: AtomicBool::new(false),
             subscribed: Subscribed::default(),
             tracked: TrackingState::default(),

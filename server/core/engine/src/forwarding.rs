@@ -1,9 +1,8 @@
 //! Forwarding: a node runs commands on other nodes for its clients, so that a client can ask any node for any key.
 //!
-//! The node sends a command to the nodes that have its keys and merges their replies. Clients that are known to support
-//! clusters get `MOVED` instead, so that they learn the topology. The setting `routing` can choose one behaviour for
-//! all clients. A command without keys runs on the node that the client is connected to. With `routing forward`, and
-//! always on `forward-port`, it applies to the whole cluster.
+//! On `forward-port` and with `routing forward`, the node sends a command to the nodes that have its keys and merges their
+//! replies. A command about all keys goes to all shards. Other clients get `MOVED` instead, as in Redis Cluster, and their
+//! commands without keys run on the node that they are connected to.
 //!
 //! A connection gets its replies in the order of its requests, and its commands on one key run in that order, too. For
 //! this, commands for one node share a connection. If a node refuses some, they are sent again in order before any new

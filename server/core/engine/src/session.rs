@@ -133,9 +133,8 @@ pub struct LastFill {
 /// What a client knows about the cluster.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ClusterAwareness {
-    /// Whether the client has sent a command that only cluster clients use: `CLUSTER SLOTS`, `SHARDS` or `NODES`,
-    /// `READONLY`, `READWRITE` or `ASKING`.
-    pub is_cluster_client: bool,
+    /// Whether the client has sent `CLUSTER SLOTS`, `SHARDS` or `NODES`.
+    pub has_read_topology: bool,
     /// Whether the client has sent `INFO` without a section.
     pub has_read_info: bool,
     /// The node that sends slots over the connection.
@@ -363,15 +362,6 @@ impl Session {
     pub fn select(&mut self, db: usize) {
         self.db = db;
         self.client.db.store(db as u16, Relaxed);
-    }
-
-    /// Marks the connection as one of a cluster client.
-    pub fn note_cluster_client(&mut self, engine: &Engine) {
-        if !self.cluster.is_cluster_client {
-            engine.routing_notices.note_cluster_client(&self.client);
-        }
-        self.cluster.is_cluster_client = true;
-        self.client.is_forwarded.store(false, Relaxed);
     }
 
     /// The slot access that a command with these flags needs.

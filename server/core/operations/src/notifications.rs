@@ -30,9 +30,8 @@ pub fn announce_slot_moves(engine: &Engine, view: &ClusterView) {
 
 fn send(engine: &Engine, message: &MaintenanceMessage) {
     for client in engine.clients.all().iter().filter(|client| wants_notifications(client)) {
-        let is_plain = engine.cluster.routing(client.local.port()) == Routing::Forward;
         let for_cluster_clients = &message.for_cluster_clients[usize::from(client.uses_tls())];
-        push(engine, client, if is_plain { &message.for_plain_clients } else { for_cluster_clients });
+        push(engine, client, if is_plain(engine, client) { &message.for_plain_clients } else { for_cluster_clients });
     }
 }
 
@@ -59,8 +58,12 @@ pub fn announce_departure(engine: &Engine) -> usize {
 
 /// Whether a client reconnects when asked to. Cluster clients stay until the topology redirects them.
 pub(super) fn is_asked_to_leave(engine: &Engine, client: &Client) -> bool {
-    let is_plain = || engine.cluster.routing(client.local.port()) == Routing::Forward;
-    wants_notifications(client) && (client.is_forwarded.load(Relaxed) || is_plain()) && takes_moving(client)
+    wants_notifications(client) && is_plain(engine, client) && takes_moving(client)
+}
+
+/// Whether a client takes the cluster for one server.
+fn is_plain(engine: &Engine, client: &Client) -> bool {
+    engine.cluster.routing(client.local.port()) == Routing::Forward
 }
 
 /// `MOVING` names no address. If node-redis has asked for one, it then fails an assertion that ends its process.

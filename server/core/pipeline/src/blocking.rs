@@ -211,7 +211,7 @@ pub fn resume(
             session.durable.read_mark = read;
             REPLIED
         }
-        ResumedState::Refused(error) if error.is_slot_error() && !session.is_redirected(engine, &error) => {
+        ResumedState::Refused(error) if error.is_slot_error() && !session.is_redirected(engine) => {
             session.pending.take_blocked();
             return ResumeAction::Restart;
         }

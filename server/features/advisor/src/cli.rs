@@ -46,10 +46,9 @@ fn run(options: &ConnectOptions, config: &Config, is_json: bool) -> Result<(), N
     for address in if primaries.is_empty() { vec![endpoint.address.clone()] } else { primaries } {
         evidence.add(read(&address)?);
     }
-    // After a failover, a pool stays with the former primary. The findings about keys do not depend on reaching it.
+    // Replicas count cross-slot commands too. The findings about keys do not depend on reaching it.
     for node in nodes.iter().filter(|node| node.slots.is_empty() && node.is_up) {
         if let Ok(other) = read(&node.address) {
-            evidence.pooled_connections += other.pooled_connections;
             evidence.cross_slot_commands += other.cross_slot_commands;
         }
     }

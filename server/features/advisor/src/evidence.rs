@@ -15,8 +15,7 @@ pub struct Evidence {
     pub misses: [u64; MissCause::ALL.len()],
     pub groups: BTreeMap<Vec<u8>, GroupEvidence>,
     pub rules: BTreeMap<Vec<u8>, RuleEvidence>,
-    /// The counts of [`larder_engine::routing_notices`], unless the proposed setting is in force.
-    pub pooled_connections: u64,
+    /// The count of [`larder_engine::routing_notices`], unless the proposed setting is in force.
     pub cross_slot_commands: u64,
 }
 
@@ -77,7 +76,6 @@ impl Evidence {
         }
         self.nodes.extend(other.nodes);
         self.misses.iter_mut().zip(other.misses).for_each(|(own, theirs)| *own = own.saturating_add(theirs));
-        self.pooled_connections = self.pooled_connections.saturating_add(other.pooled_connections);
         self.cross_slot_commands = self.cross_slot_commands.saturating_add(other.cross_slot_commands);
         for (prefix, theirs) in other.groups {
             let own = self.groups.entry(prefix).or_default();
@@ -112,7 +110,6 @@ impl Evidence {
             "misses": self.misses,
             "groups": groups,
             "rules": rules,
-            "pooled_connections": self.pooled_connections,
             "cross_slot_commands": self.cross_slot_commands,
         })
         .to_string()
@@ -127,9 +124,7 @@ impl Evidence {
         let mut all: Map<String, Value> = serde_json::from_slice(text).ok()?;
         let (nodes, misses) = (take!(all.get_mut("nodes")?), take!(all.get_mut("misses")?));
         let mut evidence = Evidence { nodes, misses, ..Evidence::default() };
-        let count = |name| all.get(name).and_then(Value::as_u64).unwrap_or(0);
-        evidence.pooled_connections = count("pooled_connections");
-        evidence.cross_slot_commands = count("cross_slot_commands");
+        evidence.cross_slot_commands = all.get("cross_slot_commands").and_then(Value::as_u64).unwrap_or(0);
         for group in all.get_mut("groups")?.as_array_mut()? {
             let mut counts = LoadCounts::default();
             counts.fields().into_iter().for_each(|(name, count)| *count = group["counts"][name].as_u64().unwrap_or(0));

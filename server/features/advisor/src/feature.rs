@@ -4,7 +4,7 @@ use crate::advice::{self, Note};
 use crate::evidence::{Evidence, FrameworkRoot, GroupEvidence, NODE_READS, RuleEvidence};
 use crate::findings::Finding;
 use crate::proposal::quoted;
-use larder_config::{CrossSlot, Routing};
+use larder_config::CrossSlot;
 use larder_engine::Engine;
 use larder_engine::feature::{Feature, NodeEvent, RecordPlace};
 use larder_engine::usage_survey::FinishedSurvey;
@@ -68,9 +68,6 @@ impl Advisor {
         let (now_ms, reads, rules) = (engine.clock.now_ms(), node_reads(engine), engine.rules.all());
         let mut evidence =
             Evidence { nodes: [engine.run_id.clone()].into(), misses: self.misses(), ..Evidence::default() };
-        if engine.settings.routing() == Routing::Auto {
-            evidence.pooled_connections = engine.routing_notices.pooled_connections.load(Relaxed);
-        }
         if engine.settings.cross_slot() == CrossSlot::Allow {
             evidence.cross_slot_commands = engine.routing_notices.cross_slot_commands.load(Relaxed);
         }

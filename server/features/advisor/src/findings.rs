@@ -4,7 +4,7 @@ use crate::evidence::{Evidence, NODE_READS, RuleEvidence};
 use crate::groups::Group;
 use crate::proposal::Proposal;
 use larder_base::duration;
-use larder_engine::routing_notices::{CROSS_SLOT_ADVICE, POOL_ADVICE};
+use larder_engine::routing_notices::CROSS_SLOT_ADVICE;
 use larder_rules::lease::loaders_of_first_load;
 use larder_rules::lease_wait;
 use larder_store::LoadCounts;
@@ -35,24 +35,14 @@ pub struct Finding {
 
 pub const EVICTED_QUEUE: &str = "evicted queue";
 
-/// The findings about a cluster's clients. They concern no prefix, and need a setting instead of a rule.
-pub fn of_routing(evidence: &Evidence) -> Vec<Finding> {
-    let finding = |kind, text| Finding { kind, prefix: Vec::new(), text, saved_ms: 0, loads: None, proposal: None };
-    let Evidence { pooled_connections, cross_slot_commands, .. } = *evidence;
-    let mut findings = Vec::new();
-    if pooled_connections > 0 {
-        let text = format!(
-            "connections of cluster clients whose commands were forwarded: {pooled_connections}. {POOL_ADVICE}."
-        );
-        findings.push(finding("forwarded pool", text));
+/// The finding about a cluster's clients. It concerns no prefix, and needs a setting instead of a rule.
+pub fn of_routing(evidence: &Evidence) -> Option<Finding> {
+    let count = evidence.cross_slot_commands;
+    if count == 0 {
+        return None;
     }
-    if cross_slot_commands > 0 {
-        let text = format!(
-            "commands that cannot span shards, with keys in several slots: {cross_slot_commands}. {CROSS_SLOT_ADVICE}."
-        );
-        findings.push(finding("cross-slot commands", text));
-    }
-    findings
+    let text = format!("commands that cannot span shards, with keys in several slots: {count}. {CROSS_SLOT_ADVICE}.");
+    Some(Finding { kind: "cross-slot commands", prefix: Vec::new(), text, saved_ms: 0, loads: None, proposal: None })
 }
 
 impl Group<'_> {

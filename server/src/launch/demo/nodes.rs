@@ -23,6 +23,8 @@ static PORTS: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
 /// A node on loopback. Dropping it kills the process and removes its folder.
 pub struct DemoNode<'a> {
     pub address: SocketAddr,
+    /// Its `forward-port`, which serves all keys of its cluster.
+    pub forward_address: SocketAddr,
     harness: &'a Harness,
     bus_port: u16,
     folder: PathBuf,
@@ -65,6 +67,11 @@ impl<'a> DemoNode<'a> {
     /// Sends a command, whose words are separated by spaces, until it succeeds.
     pub fn call(&self, line: &str) -> Result<Reply, DemoError> {
         self.harness.retry(|| self.call_once(line))
+    }
+
+    /// Like [`DemoNode::call`], on `forward-port`.
+    pub fn call_cluster(&self, line: &str) -> Result<Reply, DemoError> {
+        self.harness.retry(|| call_at(self.forward_address, line))
     }
 
     /// The keys that this node holds itself.
@@ -115,10 +122,11 @@ impl<'a> DemoNode<'a> {
 
     fn prepare(harness: &'a Harness) -> Result<Self, DemoError> {
         let address = free_address()?;
+        let forward_address = free_address()?;
         let bus_port = free_address()?.port();
         let folder = env::temp_dir().join(format!("larder-demo-{}-{}", process::id(), address.port()));
         fs::create_dir(&folder).map_err(FileIoError::new("cannot create", &folder)).map_err(DemoError::File)?;
-        Ok(DemoNode { address, harness, bus_port, folder, child: None })
+        Ok(DemoNode { address, forward_address, harness, bus_port, folder, child: None })
     }
 
     fn spawn(&mut self, flags: &[&str]) -> Result<(), DemoError> {
@@ -128,6 +136,7 @@ impl<'a> DemoNode<'a> {
         let mut command = Command::new(program);
         command.args(["--bind", "127.0.0.1", "--save", "", "--maxmemory", "64mb", "--workers", "1"]);
         command.arg("--port").arg(self.address.port().to_string()).arg("--bus-port").arg(self.bus_port.to_string());
+        command.arg("--forward-port").arg(self.forward_address.port().to_string());
         command.args(flags).current_dir(&self.folder).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
         // The user's settings are meant for another node, and may name its folder or its cluster.
         for (name, _) in env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"LARDER_")) {
@@ -155,8 +164,7 @@ impl<'a> DemoNode<'a> {
     }
 
     fn call_once(&self, line: &str) -> Result<Reply, DemoError> {
-        let words: Vec<&str> = line.split(' ').collect();
-        accepted(Connection::open(self.address)?.call(&words)?)
+        call_at(self.address, line)
     }
 }
 
@@ -166,6 +174,11 @@ impl Drop for DemoNode<'_> {
         // A leftover in the temporary folder is no reason to withhold the result.
         let _ = fs::remove_dir_all(&self.folder);
     }
+}
+
+fn call_at(address: SocketAddr, line: &str) -> Result<Reply, DemoError> {
+    let words: Vec<&str> = line.split(' ').collect();
+    accepted(Connection::open(address)?.call(&words)?)
 }
 
 /// Turns an error reply into an error.

@@ -179,7 +179,7 @@ pub fn scale_out(harness: &Harness) -> Result<Report, DemoError> {
         events: vec![(EVENT_AT, "a node is added")],
         rounds,
         advice: "To add a node to one that runs with --cluster-enabled yes --port 7001:",
-        command: "larder --port 7002 --dir node2 --join 127.0.0.1:7001".to_owned(),
+        command: "larder --port 7002 --forward-port 7102 --dir node2 --join 127.0.0.1:7001".to_owned(),
     })
 }
 
@@ -199,7 +199,7 @@ pub fn failover(harness: &Harness) -> Result<Report, DemoError> {
         let measured = SHOP.run(harness, &router, || {
             primary.kill();
             // This succeeds once all slots are served again.
-            nodes[0].call(&format!("EXISTS {all_keys}")).map(drop)
+            nodes[0].call_cluster(&format!("EXISTS {all_keys}")).map(drop)
         })?;
         let name = format!("{name}: the killed node had {held} keys");
         Ok(Round {
@@ -216,7 +216,7 @@ pub fn failover(harness: &Harness) -> Result<Report, DemoError> {
         events: vec![(EVENT_AT, "kill -9")],
         rounds,
         advice: "To give each primary a replica as nodes join, create the cluster with:",
-        command: "larder --cluster-enabled yes --cluster-replicas 1".to_owned(),
+        command: "larder --cluster-enabled yes --cluster-replicas 1 --forward-port 6380".to_owned(),
     })
 }
 
@@ -242,7 +242,7 @@ fn rule_command(rule: &str) -> String {
 }
 
 fn addresses(nodes: &[DemoNode<'_>]) -> Vec<SocketAddr> {
-    nodes.iter().map(|node| node.address).collect()
+    nodes.iter().map(|node| node.forward_address).collect()
 }
 
 fn by_modulo(key: &str, nodes: &[SocketAddr]) -> SocketAddr {

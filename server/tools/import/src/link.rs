@@ -15,9 +15,8 @@ const TEMPORARY_ERRORS: [&str; 8] =
     [TOO_MANY_CLIENTS, "CLUSTERDOWN ", "TRYAGAIN ", "LOADING ", "BUSY ", "MASTERDOWN ", "RATELIMIT ", "READONLY "];
 
 pub fn prepare(link: &mut NodeConnection) -> Result<(), NodeError> {
-    // Reads of the importer should not change which keys the node evicts. READWRITE makes a Larder cluster redirect
-    // instead of forwarding, which two nodes would count as a call. All three commands are optional.
-    for words in [&["CLIENT", "SETNAME", CLIENT_NAME][..], &["CLIENT", "NO-TOUCH", "ON"], &["READWRITE"]] {
+    // Reads of the importer should not change which keys the node evicts. Both commands are optional.
+    for words in [&["CLIENT", "SETNAME", CLIENT_NAME][..], &["CLIENT", "NO-TOUCH", "ON"]] {
         // A server with too many clients says so, and closes the connection.
         if let Reply::Error(reply) = link.io(|connection| connection.call(words))?
             && reply.starts_with(TOO_MANY_CLIENTS.as_bytes())

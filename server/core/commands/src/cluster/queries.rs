@@ -94,7 +94,7 @@ fn begin_discovery(cx: &mut Ctx<'_>) -> Result<(), ErrorReply> {
     if cx.session.is_on_forward_port(cx.engine) && PROBING_LIBRARIES.contains(&&cx.session.client.names().library[..]) {
         return Err(DISABLED);
     }
-    cx.session.note_cluster_client(cx.engine);
+    cx.session.cluster.has_read_topology = true;
     Ok(())
 }
 
@@ -214,7 +214,7 @@ fn reply_member(status: &ClusterStatus<'_>, reply: &mut Reply, id: Id, node: &Cl
 /// them to it. It is known by its first requests: `INFO`, then this one, without a name of the client or its library.
 pub fn nodes(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
     let is_assembling = cx.session.cluster.has_read_info
-        && !cx.session.cluster.is_cluster_client
+        && !cx.session.cluster.has_read_topology
         && cx.session.client.names().is_empty();
     begin_discovery(cx)?;
     let view = view(cx)?;

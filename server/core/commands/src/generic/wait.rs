@@ -35,7 +35,7 @@ fn wait(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
 
 /// Keeps the reply at `start`, so that a later `WAIT` for a forwarded write need not ask this shard again.
 fn note_confirmation(cx: &mut Ctx<'_>, start: usize) {
-    let may_forward = cx.engine.cluster.is_on() && !cx.session.is_redirected(cx.engine, &ErrorReply::SlotUnserved);
+    let may_forward = cx.engine.cluster.is_on() && !cx.session.is_redirected(cx.engine);
     if may_forward && let Some(shard) = cx.engine.cluster.view().shard {
         let offset = cx.session.client.last_write_offset.load(Relaxed);
         let written = &mut cx.session.forwarding().written;

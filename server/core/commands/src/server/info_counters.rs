@@ -89,7 +89,6 @@ pub fn stats(source: &InfoSource<'_>, fields: &mut InfoText) {
     fields.put("larder_clients_cut_for_output", stats.killed_for_output.load(Relaxed));
     fields.put("larder_forwarded_commands", stats.forwarded());
     fields.put("larder_replica_write_delays", stats.replica_write_delays.load(Relaxed));
-    fields.put("larder_pooled_connections", source.engine.routing_notices.pooled_connections.load(Relaxed));
     fields.put("larder_cross_slot_commands", source.engine.routing_notices.cross_slot_commands.load(Relaxed));
     fields.put("larder_clients_cut_for_input", stats.killed_for_input.load(Relaxed));
 }

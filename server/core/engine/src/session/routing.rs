@@ -2,15 +2,13 @@
 
 use super::{Session, SessionKind};
 use crate::Engine;
-use crate::cluster::{ClusterView, Health};
+use crate::cluster::Health;
 use crate::forwarding::Forwarding;
 use crate::peer_reply::{OutgoingRequest, RemoteLease, encode_request, release_lease_request};
 use crate::replication::ShownRole;
 use larder_cluster::id::Id;
 use larder_config::Routing;
-use larder_request::error_reply::ErrorReply;
 use larder_wire::slot;
-use std::sync::atomic::Ordering::Relaxed;
 
 /// How long a node that has failed still gets messages. It may only be paused, with its subscribers connected.
 const FAILED_GETS_MESSAGES_MS: u64 = 60_000;
@@ -56,31 +54,14 @@ impl Session {
     }
 
     /// Whether the client gets the redirection error, instead of having its command forwarded.
-    ///
-    /// With [`Routing::Auto`], only connections of known cluster clients get `MOVED`, so that these learn the new
-    /// topology. All other commands behave the same on every connection.
-    pub fn is_redirected(&self, engine: &Engine, error: &ErrorReply) -> bool {
-        match self.routing(engine) {
-            Routing::Redirect => true,
-            // Only `forward-port` relays invalidation messages from the node that has the key.
-            _ if self.tracking.as_ref().is_some_and(|tracking| !tracking.is_relayed) => true,
-            Routing::Forward => false,
-            Routing::Auto => self.cluster.is_cluster_client && !matches!(error, ErrorReply::CrossSlot),
-        }
+    pub fn is_redirected(&self, engine: &Engine) -> bool {
+        // Only `forward-port` relays invalidation messages from the node that has the key.
+        self.routing(engine) == Routing::Redirect || self.tracking.as_ref().is_some_and(|tracking| !tracking.is_relayed)
     }
 
     /// Whether the connection's commands may have keys in several slots of one node, unlike in Redis Cluster.
     pub fn may_cross_slots(&self, engine: &Engine) -> bool {
-        self.is_forwarder() || !self.is_redirected(engine, &ErrorReply::CrossSlot)
-    }
-
-    /// Notes that a command is forwarded for a client that has not shown cluster support, for the first time.
-    #[cold]
-    pub fn note_first_forward(&self, engine: &Engine, view: &ClusterView) {
-        self.client.is_forwarded.store(true, Relaxed);
-        if self.routing(engine) == Routing::Auto {
-            engine.routing_notices.note_first_forward(&self.client, view.serving_shards().len());
-        }
+        self.is_forwarder() || !self.is_redirected(engine)
     }
 
     /// The connection's forwarded commands.

@@ -135,7 +135,7 @@ mod tests {
         // Another node has the keys `foo` and `h`.
         for line in ["GET foo", "HGET foo field", "MGET foo h"] {
             let mut client = TestClient::in_cluster();
-            client.node.cluster.set_routing(Routing::Auto, Duration::from_secs(3600));
+            client.node.cluster.set_routing(Routing::Forward, Duration::from_secs(3600));
             let policy = |_: Option<&RulePolicy>| RulePolicy::parse("lease on".split(' ')).map(Some);
             assert_eq!(client.node.rules.update(b"foo", policy), Ok(true));
             client.check(line, "");

@@ -25,7 +25,6 @@ use larder_request::reply::Reply;
 use larder_request::words::OwnedWords;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 /// How long cluster clients wait after a restart until the cluster has registered the node. It takes milliseconds, unless
 /// most nodes are missing.
@@ -100,7 +99,7 @@ impl Call<'_> {
             return Ok(CommandRoute::Wait(Wait::RetryAt(self.engine.clock.steady_ms() + RETRY_MS)));
         }
         let timeout_ms = match &route {
-            Err(ErrorReply::SlotUnserved) if !session.is_redirected(self.engine, &ErrorReply::SlotUnserved) => {
+            Err(ErrorReply::SlotUnserved) if !session.is_redirected(self.engine) => {
                 self.engine.cluster.forward_timeout_ms()
             }
             Err(ErrorReply::SlotUnserved) if slot_access.view.is_outdated && session.is_of_client() => {
@@ -139,7 +138,7 @@ impl Call<'_> {
         if !is_local
             && (slot_access.view.slot_state(slot) != SlotState::Elsewhere
                 || self.engine.rules.has_hot_copies()
-                || session.is_redirected(self.engine, &ErrorReply::SlotUnserved))
+                || session.is_redirected(self.engine))
         {
             return None;
         }
@@ -247,7 +246,7 @@ impl Call<'_> {
             return slot_access.admit_each(self.each_slot(info, session), needed).map(|()| CommandRoute::Local);
         }
         let Some(error) = error else { return self.route_without_keys(info, slot_access, session, needed) };
-        if session.is_redirected(self.engine, &error) || is_exec && matches!(error, ErrorReply::SlotUnserved) {
+        if session.is_redirected(self.engine) || is_exec && matches!(error, ErrorReply::SlotUnserved) {
             return Err(error);
         }
         if session.queue.is_some() && !is_exec {
@@ -538,9 +537,6 @@ impl Call<'_> {
         forwarding.send(forwarded, slot_access.view, client, session.leases.is_shared)?;
         if cancel_reply.is_some() {
             client.block(true);
-        }
-        if !client.is_forwarded.load(Relaxed) && !session.cluster.is_cluster_client && !runs_on_all_shards(info) {
-            session.note_first_forward(self.engine, slot_access.view);
         }
         read_waits::note_forwarding(self.engine, info, session);
         self.engine.stats.worker(session.worker).forwarded.add(1);

@@ -261,7 +261,7 @@ fn scripts_of_plain_clients_may_use_several_slots_of_one_node() {
     let declared = "EVAL \"redis.call('set', KEYS[1], 1) return redis.call('set', KEYS[2], 2)\" 2";
     let computed = "EVAL \"redis.call('set', KEYS[1], 1) return redis.call('set', ARGV[1], 2)\"";
     client.check(&format!("{declared} b j"), CROSSSLOT);
-    route(&client, Routing::Auto);
+    route(&client, Routing::Forward);
     client.check(&format!("{declared} b j"), "+OK");
     client.check("MGET b j", "*2 $1 1 $1 2");
     client.check("DEL b j", ":2");

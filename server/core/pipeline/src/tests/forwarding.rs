@@ -33,7 +33,7 @@ const CROSSSLOT: &str = "-CROSSSLOT Keys in request don't hash to the same slot,
 // 11694.
 
 fn client() -> TestClient {
-    client_with(Routing::Auto)
+    client_with(Routing::Forward)
 }
 
 fn client_with(routing: Routing) -> TestClient {
@@ -180,36 +180,21 @@ fn commands_about_all_keys_go_to_all_shards() {
 }
 
 #[test]
-fn commands_without_keys_run_on_the_connected_node() {
-    for (routing, line) in [
-        (Routing::Auto, "PING"),
-        // Earlier commands of the connection make no difference.
-        (Routing::Auto, "CLUSTER SLOTS"),
-        (Routing::Auto, "READONLY"),
-        (Routing::Auto, "CLIENT TRACKING ON"),
-        (Routing::Auto, "GET foo"),
-        (Routing::Redirect, "PING"),
-    ] {
-        let mut client = client_with(routing);
-        client.set_protocol(3);
-        client.run(line);
-        if let [sent] = &outgoing(&mut client)[..] {
-            answer(sent, "_");
-            done(&mut client, 0);
-        }
-        client.check("MSET b 1 {b}2 2", "+OK");
-        client.check("DBSIZE", ":2");
-        client.check("KEYS {*", "*1 $4 {b}2");
-        assert!(client.run("SCAN 0").contains("\r\n*2\r\n"), "{routing:?} {line}");
-        assert!(client.run("RANDOMKEY").contains('b'), "{routing:?} {line}");
-        client.check("WAIT 0 0", ":0");
-        client.check("FLUSHDB", "+OK");
-        client.check("DBSIZE", ":0");
-        client.check("SET b 1", "+OK");
-        client.check("FLUSHALL", "+OK");
-        client.check("RANDOMKEY", "_");
-        assert!(outgoing(&mut client).is_empty(), "{routing:?} {line}");
-    }
+fn a_client_that_is_redirected_has_all_its_keys_on_the_connected_node() {
+    let mut client = client_with(Routing::Redirect);
+    client.check("SET foo 1", "-MOVED 12182 10.0.0.3:7003");
+    client.check("MSET b 1 {b}2 2", "+OK");
+    client.check("DBSIZE", ":2");
+    client.check("KEYS {*", "*1 $4 {b}2");
+    assert!(client.run("SCAN 0").contains("\r\n*2\r\n"));
+    assert!(client.run("RANDOMKEY").contains('b'));
+    client.check("WAIT 0 0", ":0");
+    client.check("FLUSHDB", "+OK");
+    client.check("DBSIZE", ":0");
+    client.check("SET b 1", "+OK");
+    client.check("FLUSHALL", "+OK");
+    client.check("RANDOMKEY", "$-1");
+    assert!(outgoing(&mut client).is_empty());
 }
 
 #[test]
@@ -230,7 +215,7 @@ fn commands_on_the_forward_port_apply_to_the_whole_cluster() {
 
 #[test]
 fn commands_on_all_keys_run_on_this_node_while_no_slot_has_an_owner() {
-    for routing in [Routing::Redirect, Routing::Auto, Routing::Forward] {
+    for routing in [Routing::Redirect, Routing::Forward] {
         let mut client = client_with(routing);
         client.check("SET b 1", "+OK");
         client.change(&[TopologyChange::ReleaseSlots { slots: SlotRanges::all() }]);
@@ -254,7 +239,7 @@ fn a_transaction_cannot_span_the_cluster() {
     client.check("CACHE.INVALIDATE t", "-ERR Command not allowed inside a transaction");
     client.check("EXEC", "-EXECABORT Transaction discarded because of previous errors.");
     assert!(outgoing(&mut client).is_empty());
-    let mut client = self::client();
+    let mut client = client_with(Routing::Redirect);
     client.check("MULTI", "+OK");
     client.check("DBSIZE", "+QUEUED");
     client.check("EXEC", "*1 :0");
@@ -266,7 +251,12 @@ fn wait_covers_writes_on_all_nodes() {
     let sent = check_forwarded(&mut client, "GET foo", &[(3, "GET foo")]);
     answer(&sent[0], "$-1");
     done(&mut client, 0);
-    client.check("WAIT 0 0", ":0");
+    // Without a write of the connection, all shards are asked.
+    for request in check_forwarded(&mut client, "WAIT 0 0", &[(1, "WAIT 0 0"), (3, "WAIT 0 0")]) {
+        answer(&request, ":0");
+    }
+    assert_eq!(done(&mut client, 0).as_deref(), Some(":0"));
+    let mut client = self::client();
     let sent = check_forwarded(&mut client, "SET foo 1", &[(3, "SET foo 1")]);
     answer(&sent[0], "+OK");
     done(&mut client, 0);
@@ -364,7 +354,7 @@ fn after_a_restart_commands_wait_for_the_topology() {
     };
     let waits = |client: &TestClient| matches!(client.ended, BatchEnd::Wait { wait: Wait::RetryAt(_), .. });
     for line in ["GET b", "MGET b foo", "WATCH b", "EXEC"] {
-        let mut client = restarted(Routing::Auto);
+        let mut client = restarted(Routing::Forward);
         if line == "EXEC" {
             client.check("MULTI", "+OK");
             client.check("GET b", "+QUEUED");
@@ -377,8 +367,8 @@ fn after_a_restart_commands_wait_for_the_topology() {
         assert!(!waits(&client), "{line}");
     }
     const UNSERVED: &str = "-CLUSTERDOWN Hash slot not served";
-    let mut client = restarted(Routing::Auto);
-    client.node.cluster.set_routing(Routing::Auto, Duration::ZERO);
+    let mut client = restarted(Routing::Forward);
+    client.node.cluster.set_routing(Routing::Forward, Duration::ZERO);
     client.check("GET b", UNSERVED);
     // Other nodes redirect cluster clients back to this one, so they wait as well, but not for long.
     let mut client = restarted(Routing::Redirect);
@@ -619,24 +609,22 @@ fn commands_behind_a_held_one_are_returned_to_a_node_that_can_send_them_again() 
 #[test]
 fn cluster_clients_are_redirected() {
     const MOVED: &str = "-MOVED 12182 10.0.0.3:7003";
-    for line in
-        ["CLUSTER SLOTS", "CLUSTER SHARDS", "CLUSTER NODES", "READONLY", "READWRITE", "ASKING", "CLIENT TRACKING ON"]
-    {
-        let mut client = client();
-        client.set_protocol(3);
-        assert!(!client.run(line).starts_with('-'), "{line}");
-        client.check("GET foo", MOVED);
-        client.check("SSUBSCRIBE foo", MOVED);
-    }
     let mut client = client_with(Routing::Redirect);
     client.check("GET foo", MOVED);
     client.check("MGET foo b", "-CROSSSLOT Keys in request don't hash to the same slot");
     client.check("DBSIZE", ":0");
-    let mut client = client_with(Routing::Forward);
-    client.run("CLUSTER SLOTS");
-    check_forwarded(&mut client, "GET foo", &[(3, "GET foo")]);
+    client.check("SSUBSCRIBE foo", MOVED);
+    // No command turns forwarding off.
+    for line in ["CLUSTER SLOTS", "CLUSTER SHARDS", "CLUSTER NODES", "READONLY", "READWRITE", "ASKING"] {
+        let mut client = self::client();
+        assert!(!client.run(line).starts_with('-'), "{line}");
+        check_forwarded(&mut client, "GET foo", &[(3, "GET foo")]);
+    }
     let mut client = self::client();
     client.check("SSUBSCRIBE foo", MOVED);
+    client.set_protocol(3);
+    client.check("CLIENT TRACKING ON", "+OK");
+    client.check("GET foo", MOVED);
 }
 
 #[test]

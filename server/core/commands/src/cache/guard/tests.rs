@@ -420,7 +420,6 @@ fn in_a_cluster_a_guard_covers_the_slots_of_the_node() {
     assert!(run(&mut client, "CACHE.GUARD INFO g").contains("filters :8192"));
     let own = (0..).map(|number| format!("{number}")).find(|key| slot::of(key.as_bytes()).number() < 8192).unwrap();
     let other = (0..).map(|number| format!("{number}")).find(|key| slot::of(key.as_bytes()).number() >= 8192).unwrap();
-    client.session.cluster.is_cluster_client = true;
     client.check(&format!("CACHE.GUARD ADD g {own}"), ":1");
     assert!(client.run(&format!("CACHE.GUARD ADD g {other}")).starts_with("-MOVED"));
     let list = format!("{{{own}}}list");

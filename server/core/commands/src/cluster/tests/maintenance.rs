@@ -91,7 +91,6 @@ fn migrations_are_announced_once_in_two_seconds() {
 fn the_forward_port_sends_the_messages_of_a_single_server() {
     let client = listening();
     client.node.cluster.set_forward_ports(client.session.client.local.port(), 0);
-    client.node.cluster.set_routing(Routing::Auto, Duration::ZERO);
     begin_move(&client, 1, 1);
     assert_eq!(inbox(&client), format!(">4 $9 MIGRATING :{} :30 $5 [\"1\"]", epoch(&client)));
     client.end_move(1);
@@ -113,21 +112,12 @@ fn the_forward_port_sends_the_messages_of_a_single_server() {
 
 #[test]
 fn forwarded_clients_are_asked_to_move_and_cluster_clients_are_not() {
-    let mut client = listening();
-    client.node.cluster.set_routing(Routing::Auto, Duration::from_secs(5));
+    let client = listening();
     assert_eq!(notifications::announce_departure(&client.node), 0);
-    client.run("GET foo");
+    assert_eq!(inbox(&client), "");
+    client.node.cluster.set_routing(Routing::Forward, Duration::from_secs(5));
     assert_eq!(notifications::announce_departure(&client.node), 1);
-    inbox(&client);
-    // It still gets messages about migrations, as it may be a cluster client with an outdated topology.
-    begin_move(&client, 1, 1);
-    assert_eq!(inbox(&client), format!(">3 $10 SMIGRATING :{} $1 1", epoch(&client)));
-    let mut knowing = client.connect();
-    knowing.run("HELLO 3");
-    knowing.check("CLIENT MAINT_NOTIFICATIONS ON", "+OK");
-    knowing.run("CLUSTER SLOTS");
-    assert_eq!(notifications::announce_departure(&client.node), 1);
-    assert_eq!(inbox(&knowing), "");
+    assert_eq!(inbox(&client), format!(">4 $6 MOVING :{} :2 _", epoch(&client)));
 }
 
 #[test]

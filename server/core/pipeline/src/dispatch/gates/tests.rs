@@ -250,7 +250,6 @@ fn only_commands_on_keys_skip_the_gates() {
 #[test]
 fn in_a_cluster_only_own_keys_skip_the_gates() {
     let mut client = TestClient::in_cluster();
-    client.session.cluster.is_cluster_client = true;
     let replies = run_all(&mut client, &["SET b 1", "SET foo 1", "MSET {b}1 1 {b}2 2", "MGET b foo", "GET b"]);
     let crosses = "-CROSSSLOT Keys in request don't hash to the same slot";
     assert_eq!(replies, format!("+OK -MOVED 12182 10.0.0.3:7003 +OK {crosses} $1 1"));

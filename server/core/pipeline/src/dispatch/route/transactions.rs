@@ -51,7 +51,7 @@ impl Call<'_> {
 
     /// Whether this node forwards the connection's commands instead of redirecting or refusing them.
     fn is_served_anywhere(&self, session: &Session) -> bool {
-        session.is_of_client() && !session.is_redirected(self.engine, &ErrorReply::SlotUnserved)
+        session.is_of_client() && !session.is_redirected(self.engine)
     }
 
     /// Forwards `WATCH` over a dedicated connection, which `EXEC` uses later. All watched keys must be on one node.

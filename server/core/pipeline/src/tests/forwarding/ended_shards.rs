@@ -71,7 +71,7 @@ fn the_shards_that_got_the_keys_are_asked_again() {
 #[test]
 fn an_invalidation_follows_the_keys_and_counts_both_rounds() {
     const LINE: &str = "CACHE.INVALIDATE t";
-    let mut client = client_with(Routing::Auto);
+    let mut client = client_with(Routing::Forward);
     let epoch = |client: &TestClient| client.node.cluster.view().topology.epoch();
     let sent = check_forwarded(&mut client, LINE, &[(1, LINE), (3, LINE)]);
     answer(&sent[0], &format!("*2 :{} :1", epoch(&client)));

@@ -113,7 +113,11 @@ fn changes_end_the_use_of_a_copy() {
     let changes: [(&str, Change); 4] = [
         ("the rule", |client| set_rule(client, "hot-copies 1h warm off")),
         ("the owner of a slot", |client| client.move_slot(1, 2)),
-        ("all keys", |client| client.connect().check("FLUSHALL", "+OK")),
+        ("all keys, as the flush reaches this node", |client| {
+            let mut peer = client.connect();
+            peer.session.kind = SessionKind::Forwarder(ForwardedClients::default());
+            peer.check("FLUSHALL", "+OK");
+        }),
         ("a prefix, as another node sends it", |client| {
             let mut peer = client.connect();
             peer.session.kind = SessionKind::Forwarder(ForwardedClients::default());
