@@ -44,8 +44,6 @@ class ClusterClient:
     def connect(self) -> Connection:
         if self.connection is None:
             self.connection = self.cluster.servers[self.node].connect(self.timeout)
-            # Larder then redirects the client, as Valkey does, instead of forwarding its commands.
-            self.connection.call("READWRITE")
         return self.connection
 
     def close(self) -> None:

@@ -23,7 +23,7 @@ from larder_cluster import Cluster, Node, free_ports
 BUILT = Path(os.environ.get("CLIENTS_DIR", Path(__file__).resolve().parents[2] / "target/clients"))
 CLIENTS = ["redisson", "jedis", "lettuce", "spring", "go-redis", "rueidis"]
 TARGETS = ["redis", "redis-cluster", "port", "forward-port", "forward-port-replica", "forward-port-grow"]
-LARDER_FLAGS = ["--workers", 1, "--routing", "redirect", "--cross-slot", "refuse"]
+LARDER_FLAGS = ["--workers", 1, "--cross-slot", "refuse"]
 SLOTS = 16384
 # The time limit for a round of checks, in seconds.
 ROUND_LIMIT = 120

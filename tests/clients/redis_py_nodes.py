@@ -47,9 +47,9 @@ assert all(value == "value" for value in plain.mget(names))
 plain.flushdb()
 assert size() == 0
 
-# A URL with a database, on both ports.
-for database, at in ((1, port), (2, forward_port)):
-    other = Redis.from_url(f"redis://127.0.0.1:{at}/{database}", **OPTIONS)
+# A URL with a database.
+for database in 1, 2:
+    other = Redis.from_url(f"redis://127.0.0.1:{forward_port}/{database}", **OPTIONS)
     for name in names:
         other.set(name, database)
     assert set(other.mget(names)) == {str(database)}

@@ -109,7 +109,7 @@ def node_and_replica(children):
 
 def cluster(children):
     ports = free_ports(3)
-    founders = [tls_node(children, port, "--tls-cluster yes --routing redirect") for port in ports]
+    founders = [tls_node(children, port, "--tls-cluster yes") for port in ports]
     make_founders(founders, replicas=0)
     nodes = [start(node) for node in founders]
 

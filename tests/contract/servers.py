@@ -144,8 +144,7 @@ def start(kind: str, larder: Path, redis: Path, children: Children, stack: conte
         replicas = int(kind == "replicated")
         forward_ports = free_ports(1)
         founders = SHARDS * (1 + replicas)
-        # Forwarding would hide commands that are sent to the wrong node.
-        flags = ["--routing", "auto" if kind == "forwarding" else "redirect"]
+        flags = ["--routing", "forward"] if kind == "forwarding" else []
         cluster = Cluster(children, larder, *flags, founders=founders, replicas=replicas, forward_ports=forward_ports)
         cluster.wait_until("the cluster is healthy", lambda: cluster.is_healthy(SHARDS) and cluster.is_serving())
         ports = forward_ports if kind == "forward-port" else [node.port for node in cluster.nodes]

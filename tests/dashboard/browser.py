@@ -201,7 +201,7 @@ def photograph_cluster(browser):
     with Children() as children:
         [cluster_admin_port] = free_ports(1)
         cluster = Cluster(children, BIN, founders=5)
-        cluster.join("--admin-port", cluster_admin_port)
+        cluster.join("--admin-port", cluster_admin_port, "--routing", "forward")
         cluster.wait_until("three shards", lambda: cluster.is_healthy(3))
         last = cluster.nodes[-1]
         is_promoted = lambda: "role:master" in last.ask("INFO") or last.ask("CLUSTER", "FAILOVER") == "OK"

@@ -125,12 +125,14 @@ def add_shard(cluster, binary):
 
 
 def check_forwarding(cluster):
-    """Each node serves all keys to a client without cluster support, whichever version has them."""
+    """With `routing forward`, each node serves all keys, whichever version has them."""
     for node in cluster.nodes:
         with Redis("127.0.0.1", node.port, decode_responses=True, socket_timeout=PATIENCE) as client:
+            client.config_set("routing", "forward")
             values = {f"plain:{number}": str(time.monotonic()) for number in range(20)}
             client.mset(values)
             assert client.mget(values) == list(values.values()), f"node {node.port} returns other values"
+            client.config_set("routing", "redirect")
 
 
 def set_sentinel_port(ports, node, is_on):

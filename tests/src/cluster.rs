@@ -80,18 +80,16 @@ pub struct Cluster {
     flags: Vec<(String, String)>,
 }
 
-/// Adds flags that the test has not set. With `--routing redirect`, tests see which node serves a command. Shards with
-/// replicas get [`LONG_TIMEOUTS`] to keep their roles, except in `tests/long`, which judges the server's defaults.
+/// Adds flags that the test has not set. Shards with replicas get [`LONG_TIMEOUTS`] to keep their roles, except in
+/// `tests/long`, which judges the server's defaults.
 fn with_defaults<'a>(flags: impl Iterator<Item = &'a (&'a str, &'a str)>) -> Vec<(String, String)> {
     let mut flags: Vec<(String, String)> = flags.map(|(name, value)| (name.to_string(), value.to_string())).collect();
     let has_replicas = flags.iter().any(|(name, value)| name == "--cluster-replicas" && value != "0");
-    let mut defaults = vec![("--routing", "redirect")];
     if has_replicas && !is_long() {
-        defaults.extend(LONG_TIMEOUTS);
-    }
-    for (name, value) in defaults {
-        if !flags.iter().any(|(other, _)| other == name) {
-            flags.push((name.to_owned(), value.to_owned()));
+        for (name, value) in LONG_TIMEOUTS {
+            if !flags.iter().any(|(other, _)| other == name) {
+                flags.push((name.to_owned(), value.to_owned()));
+            }
         }
     }
     flags

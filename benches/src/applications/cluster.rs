@@ -75,7 +75,7 @@ impl Nodes {
     pub fn add(&mut self) -> Result<(), BenchError> {
         let bus = free_port().map_err(BenchError::io("cannot find a free port"))?.to_string();
         let mut spec = ServerSpec::larder(&format!("node {}", self.running.len() + 1), &self.program, 1);
-        let mut words = vec!["--dir", "{dir}", "--cluster-replicas", "0", "--bus-port", &bus];
+        let mut words = vec!["--dir", "{dir}", "--cluster-replicas", "0", "--bus-port", &bus, "--routing", "forward"];
         match self.running.is_empty() {
             true => words.extend(["--cluster-enabled", "yes"]),
             false => words.extend(["--join", &self.first]),

@@ -98,8 +98,6 @@ export async function startCluster(servers) {
   const copies = servers.length / 3;
   const nodes = servers.map(({ port, bus }) => `${host}:${port}@${bus}`).join(" ");
   const args = ["--cluster-nodes", nodes, "--cluster-secret", "of the tests", "--cluster-replicas", copies - 1];
-  // Forwarding would hide commands that are sent to the wrong node.
-  args.push("--routing", "redirect");
   await Promise.all(servers.map((server) => server.start(LARDER_SERVER, [...args, "--bus-port", server.bus])));
   let ranges;
   for (const { admin } of servers) {

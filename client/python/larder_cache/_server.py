@@ -341,7 +341,7 @@ class Server:
         self.owners = [(host, int(state[b"port"]))] * REDIS_CLUSTER_HASH_SLOTS
 
     async def _ask_node(self, seed: Address) -> None:
-        connection = self.connection(seed)  # Never reused: after CLUSTER SLOTS, a node stops forwarding.
+        connection = self.connection(seed)
         ranges = await self._exchange(connection, [("CLUSTER", "SLOTS")])
         owners = list(self.owners) or [None] * REDIS_CLUSTER_HASH_SLOTS
         for first, last, *nodes in ranges:

@@ -151,6 +151,7 @@ def test_a_fill_passes_the_lookups_of_its_herd(node):
 
 def test_local_copies_that_would_miss_invalidations_are_refused(cluster, new_cache):
     errors = []
+    cluster[0].run("CONFIG", "SET", "routing", "forward")
     cache = new_cache(cluster[0], local_bytes=10_000, on_error=errors.append)
     cache.set("k", 1)
     until(lambda: cache.get("k") and errors)

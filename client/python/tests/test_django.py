@@ -130,7 +130,8 @@ def test_unknown_settings_are_refused(node):
         backend(node, negative_ttl=1)
 
 
-def test_a_cluster_works_on_both_ports(cluster):
+def test_a_cluster_works_as_one_server(cluster):
+    cluster[0].run("CONFIG", "SET", "routing", "forward")
     data = {node.key: 1 for node in cluster}
     for port in cluster[0].port, cluster[0].forward_port:
         cache = LarderCache(f"redis://{HOST}:{port}/1", {"LARDER": PATIENT})

@@ -13,7 +13,7 @@ from django.http import Http404, HttpResponse
 from django.test import RequestFactory, override_settings
 from django.utils.cache import _generate_cache_header_key, _generate_cache_key, get_cache_key, learn_cache_key
 from django_site import MIDDLEWARE, Asgi, fragment, renders, wsgi
-from support import PATIENCE, PATIENT, Call, Gate, until
+from support import HOST, PATIENCE, PATIENT, Call, Gate, until
 
 from larder_cache import _core, _runtime
 
@@ -304,7 +304,7 @@ def test_a_rule_or_a_second_location_changes_nothing(node, site, herd):
 
 
 def test_a_cluster_leases_pages(cluster, site, herd):
-    site(cluster[0])
+    site(cluster[0], params={"LOCATION": f"redis://{HOST}:{cluster[0].forward_port}"})
     for number in range(4):
         url = f"/page?{number}"
         old = begin(wsgi, url, "old")

@@ -65,11 +65,7 @@ def test_a_deletion_waits_for_a_restart(node, connect, monkeypatch):
 
 def test_a_dead_shard_affects_only_its_keys(cluster, library, connect):
     first, second, dead = cluster
-    clients = (
-        library.RedisCluster(HOST, first.port),
-        library.Redis(host=HOST, port=first.port),
-        library.Redis(host=HOST, port=first.forward_port),
-    )
+    clients = (library.RedisCluster(HOST, first.port), library.Redis(host=HOST, port=first.forward_port))
     for client in clients:
         cache = connect(client)
         for node in cluster:
@@ -89,12 +85,12 @@ def test_a_dead_shard_affects_only_its_keys(cluster, library, connect):
 
 
 def test_a_cluster_client_follows_moving_slots(start, library, connect):
-    first = start("--cluster-enabled", "yes", "--routing", "redirect", is_cluster=True)
+    first = start("--cluster-enabled", "yes", is_cluster=True)
     until(lambda: first.client.set("ready", 1))
     cache = connect(library.RedisCluster(HOST, first.port), ttl=600)
     for key in "abcdefgh":
         cache.get_or_load(key, lambda: 1)
-    second = start("--join", first.bus, "--routing", "redirect", is_cluster=True)
+    second = start("--join", first.bus, is_cluster=True)
     until(lambda: all(cache.get_or_load(key, int) for key in "abcdefgh") and second.calls("cache.get"))
 
 

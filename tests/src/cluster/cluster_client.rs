@@ -62,12 +62,6 @@ impl ClusterClient {
         self
     }
 
-    /// Makes nodes with `routing auto` redirect this client instead of forwarding its commands.
-    pub fn redirected(mut self) -> Self {
-        self.first_commands.push(&["READWRITE"]);
-        self
-    }
-
     /// Sets the timeout for replies. A paused node accepts connections but does not reply.
     pub fn with_timeout(mut self, wait: Duration) -> Self {
         self.wait = wait;

@@ -72,7 +72,7 @@ fn start_cluster(nodes: usize, replicas: usize, origins: &str) -> Cluster {
     let flags = [
         ("--cluster-replicas", replicas.as_str()),
         ("--origins", origins),
-        ("--routing", "auto"),
+        ("--routing", "forward"),
         ("--forward-timeout", "300000"),
     ];
     let cluster = Cluster::start(nodes, &flags);

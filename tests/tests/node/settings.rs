@@ -142,3 +142,23 @@ fn keys_that_a_snapshot_loses_can_be_hidden_from_the_log() {
         assert_eq!(node.log().contains("\"private\""), hidden == "no");
     }
 }
+
+#[test]
+fn routing_auto_is_refused_with_both_of_its_successors() {
+    let check = |error: &str| {
+        assert!(error.contains("forward-port") && error.contains("routing forward"), "{error}");
+    };
+    for start in [
+        launch("node.conf").file("node.conf", "routing auto\n"),
+        launch("node.toml").file("node.toml", "[cluster]\nrouting = \"auto\"\n"),
+        launch("--routing AUTO"),
+        launch("--loglevel notice").env("LARDER_ROUTING", "auto"),
+    ] {
+        let ended = start.run();
+        assert!(!ended.status.success(), "{}", ended.stderr);
+        check(&ended.stderr);
+    }
+    let mut node = launch("--loglevel notice").node();
+    check(&node.text("CONFIG SET routing auto"));
+    node.check("CONFIG GET routing", r#"["routing", "redirect"]"#);
+}

@@ -293,7 +293,7 @@ fn all_databases_survive_a_failover_and_a_restart_of_all_nodes() {
 fn a_url_with_a_database_works_in_other_clients() {
     let _permit = side_by_side();
     let forward_port = free_address();
-    let mut cluster = Cluster::prepare(3, &[("--cluster-replicas", "0"), ("--routing", "auto")]);
+    let mut cluster = Cluster::prepare(3, &[("--cluster-replicas", "0"), ("--routing", "forward")]);
     cluster.set(0, "--forward-port", &forward_port.port().to_string());
     cluster.run_until_settled();
     for (db, address) in [(1, cluster.address(0)), (2, forward_port), (3, cluster.address(2))] {

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 const ROUNDS: usize = 20;
 
 /// With one worker, a node has seen what happened on other connections by the time that it answers a second request.
-const ONE_WORKER: [(&str, &str); 2] = [("--workers", "1"), ("--routing", "auto")];
+const ONE_WORKER: [(&str, &str); 2] = [("--workers", "1"), ("--routing", "forward")];
 
 /// How long an impatient client waits for a reply.
 const TIME_LIMIT: Duration = Duration::from_millis(120);

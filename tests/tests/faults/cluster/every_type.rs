@@ -103,7 +103,7 @@ fn travel(is_compressed: bool) {
     let cluster = &moving.cluster;
     // A replica owns no key before or after the move.
     let entry = cluster.replicas_of(moving.source)[0];
-    cluster.client(entry).check("CONFIG SET routing auto forward-timeout 60000", "OK");
+    cluster.client(entry).check("CONFIG SET routing forward forward-timeout 60000", "OK");
     let control = Node::start();
     for mut client in [control.connect(), cluster.client(entry)] {
         for (number, sample) in samples.iter().enumerate() {

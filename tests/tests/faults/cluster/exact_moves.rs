@@ -161,7 +161,7 @@ fn large_keys_move_under_steady_commands_that_also_use_another_slot() {
     let moving = SlotMove::prepare(0);
     let mut source = moving.cluster.client(moving.source);
     let mut target = moving.cluster.client(moving.target);
-    source.check("CONFIG SET routing auto", "OK");
+    source.check("CONFIG SET routing forward", "OK");
     let tags = (0..).map(|number| format!("{{t{number}}}"));
     let mut tags = tags.filter(|tag| moving.cluster.primary_of(tag) == moving.source);
     // `@` moves and `#` stays. Only the last case needs new copies.

@@ -13,7 +13,7 @@ const DIGEST: &str = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
 /// A cluster whose nodes all have a `forward-port`.
 pub struct Faces {
     pub cluster: Cluster,
-    forward_addresses: Vec<SocketAddr>,
+    pub forward_addresses: Vec<SocketAddr>,
 }
 
 impl Faces {
@@ -76,7 +76,7 @@ pub fn figure(client: &mut TestClient, command: &str, field: &str) -> i64 {
 #[test]
 fn every_forward_port_is_a_standalone_primary_and_every_port_a_cluster_node() {
     let _permit = side_by_side();
-    let faces = Faces::start(4, &[("--cluster-replicas", "1"), ("--routing", "redirect")]);
+    let faces = Faces::start(4, &[("--cluster-replicas", "1")]);
     let [(primary, replica), _] = faces.two_shards();
     for node in [primary, replica] {
         let mut plain = faces.plain(node);
@@ -157,7 +157,7 @@ fn a_script_that_is_loaded_on_any_node_survives_a_failover() {
 #[test]
 fn wait_counts_only_the_shards_with_unconfirmed_writes() {
     let _permit = side_by_side();
-    let mut faces = Faces::start(6, &[("--cluster-replicas", "1"), ("--routing", "auto")]);
+    let mut faces = Faces::start(6, &[("--cluster-replicas", "1"), ("--routing", "forward")]);
     let [own, far, bare] = ["b", "c", "a"].map(|key| faces.cluster.primary_of(key));
     assert!(own != far && far != bare && bare != own);
     let mut clients = [faces.cluster.client(own), faces.plain(own)];
@@ -231,19 +231,26 @@ fn one_shard_warns_of_commands_that_a_second_would_refuse() {
 }
 
 #[test]
-fn forwarding_for_the_pool_of_a_cluster_client_names_the_setting() {
+fn by_default_a_flush_removes_every_key_that_its_connection_could_write() {
     let _permit = side_by_side();
-    let faces = Faces::start(3, &[("--cluster-replicas", "0"), ("--routing", "auto")]);
-    let (mut stranger, key) = (faces.cluster.client(0), faces.key_of(1, "key"));
-    stranger.check(&format!("GET {key}"), "nil");
-    assert_eq!(figure(&mut stranger, "INFO", "larder_pooled_connections"), 0);
-    for command in ["CLUSTER SLOTS", &format!("GET {key}")] {
-        let mut pooled = faces.cluster.client(0);
-        pooled.check("CLIENT SETINFO LIB-NAME jedis", "OK");
-        assert!(!pooled.call(command).is_error());
+    let faces = Faces::start(3, &[("--cluster-replicas", "0")]);
+    for (mut client, is_one_server) in [(faces.cluster.client(0), false), (faces.plain(0), true)] {
+        let mut written = Vec::new();
+        for key in (0..90).map(|number| format!("key{number}")) {
+            let reply = client.text(&format!("SET {key} value"));
+            if reply == "OK" {
+                written.push(key);
+            } else {
+                assert!(reply.starts_with("MOVED "), "{reply}");
+            }
+        }
+        assert!(!written.is_empty());
+        assert_eq!(written.len() == 90, is_one_server);
+        client.check("DBSIZE", &written.len().to_string());
+        assert_eq!(client.call("KEYS *").as_slice().map(<[_]>::len), Some(written.len()));
+        client.check("FLUSHDB", "OK");
+        faces.plain(1).check("DBSIZE", "0");
     }
-    faces.cluster.wait_for_log(0, "Set routing redirect");
-    stranger.check_matches("CACHE.ADVISE", "*routing redirect*");
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Staleness bounds for hot keys that nodes other than the primary serve.
 
+use crate::cluster::faces::Faces;
 use crate::cluster::load::{StopOnDrop, pause};
 use crate::cluster::{alone, under_load};
 use larder_client::connection::{Connection, Options};
@@ -12,7 +13,7 @@ use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-const FORWARDS: (&str, &str) = ("--routing", "auto");
+const FORWARDS: (&str, &str) = ("--routing", "forward");
 
 const AGE_MAX: Duration = Duration::from_millis(100);
 
@@ -98,10 +99,10 @@ impl WriteTimes {
 }
 
 /// Writes the key all the time and reads it through all nodes, while `events` happen. No value may be older than [`AGE_MAX`].
-fn check_ages(cluster: &mut Cluster, key: &str, events: impl FnOnce(&mut Cluster, &WriteTimes)) {
+fn check_ages(faces: &mut Faces, key: &str, events: impl FnOnce(&mut Cluster, &WriteTimes)) {
     let (writes, stop) = (WriteTimes::default(), AtomicBool::new(false));
-    let addresses: Vec<SocketAddr> = cluster.running_nodes().iter().map(|node| cluster.address(*node)).collect();
-    let writer = cluster.cluster_client().redirected().at_quorum();
+    let Faces { cluster, forward_addresses: addresses } = faces;
+    let writer = cluster.cluster_client().at_quorum();
     let ages: Vec<Duration> = thread::scope(|scope| {
         let (writes, stop) = (&writes, &stop);
         let _ending = StopOnDrop(stop);
@@ -128,10 +129,10 @@ fn check_ages(cluster: &mut Cluster, key: &str, events: impl FnOnce(&mut Cluster
 #[ignore = "a variation; tests/long runs it"]
 fn values_are_never_older_than_allowed_when_the_primary_hangs_or_dies() {
     let _permit = under_load();
-    let mut cluster = Cluster::start(4, &[("--cluster-replicas", "1"), FORWARDS]);
-    set_rule(&cluster, "100ms");
+    let mut faces = Faces::start(4, &[("--cluster-replicas", "1")]);
+    set_rule(&faces.cluster, "100ms");
     let key = "hot";
-    check_ages(&mut cluster, key, |cluster, writes| {
+    check_ages(&mut faces, key, |cluster, writes| {
         let primary = cluster.primary_of(key);
         let others: Vec<usize> = (0..4).filter(|node| *node != primary).collect();
         others.iter().for_each(|node| wait_for_reads(cluster, *node, 1000));
@@ -163,10 +164,10 @@ fn values_are_never_older_than_allowed_when_the_primary_hangs_or_dies() {
 #[ignore = "a variation; tests/long runs it"]
 fn values_are_never_older_than_allowed_when_their_slot_moves_or_the_rule_ends() {
     let _permit = under_load();
-    let mut cluster = Cluster::start(3, &[("--cluster-replicas", "0"), FORWARDS]);
-    set_rule(&cluster, "100ms");
+    let mut faces = Faces::start(3, &[("--cluster-replicas", "0")]);
+    set_rule(&faces.cluster, "100ms");
     let key = "hot";
-    check_ages(&mut cluster, key, |cluster, writes| {
+    check_ages(&mut faces, key, |cluster, writes| {
         let primary = cluster.primary_of(key);
         let others: Vec<usize> = (0..3).filter(|node| *node != primary).collect();
         others.iter().for_each(|node| wait_for_reads(cluster, *node, 1000));

@@ -149,7 +149,7 @@ impl InvalidationWorkload<'_> {
 #[ignore = "a variation; tests/long runs it"]
 fn nothing_stale_is_read_anywhere_once_a_tag_is_invalidated() {
     let _permit = under_load();
-    let mut cluster = Cluster::start(6, &[("--cluster-replicas", "1"), ("--routing", "auto")]);
+    let mut cluster = Cluster::start(6, &[("--cluster-replicas", "1"), ("--routing", "forward")]);
     wait_until_even(&cluster, 3);
     cluster.client(0).check("CACHE.RULE SET page: lease on lease-time 1s back-off 10ms", "OK");
     cluster.wait_until("all have the rule", |cluster| {
@@ -212,7 +212,7 @@ const TAGGED_AT_ONCE: usize = 1000;
 fn one_command_invalidates_a_large_tag_on_all_nodes() {
     let _permit = under_load();
     let keys: usize = std::env::var("LARDER_TAGGED_KEYS").map_or(6_000, |keys| keys.parse().expect("a number"));
-    let cluster = Cluster::start(6, &[("--cluster-replicas", "1"), ("--routing", "auto")]);
+    let cluster = Cluster::start(6, &[("--cluster-replicas", "1"), ("--routing", "forward")]);
     wait_until_even(&cluster, 3);
     let mut client = cluster.client(0);
     for from in (0..keys).step_by(TAGGED_AT_ONCE) {

@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
 use std::time::Duration;
 
-const FORWARDS: (&str, &str) = ("--routing", "auto");
+const FORWARDS: (&str, &str) = ("--routing", "forward");
 
 /// A cluster of three shards without replicas, and a client of its first node.
 pub fn three() -> (Cluster, TestClient) {
@@ -84,7 +84,7 @@ fn all_shards_have_the_same_functions_even_new_ones() {
 #[test]
 fn any_node_serves_all_keys() {
     let _permit = side_by_side();
-    let cluster = Cluster::start(3, &[("--cluster-replicas", "0"), ("--routing", "forward")]);
+    let cluster = Cluster::start(3, &[("--cluster-replicas", "0"), FORWARDS]);
     let mut client = cluster.client(0);
     let keys: Vec<String> = (0..300).map(|number| format!("key{number}")).collect();
     for (number, key) in keys.iter().enumerate() {
@@ -418,7 +418,7 @@ fn a_node_that_shuts_down_sends_its_clients_moving() {
 #[test]
 fn the_forward_port_serves_standalone_clients() {
     let _permit = side_by_side();
-    let mut cluster = Cluster::prepare(3, &[("--cluster-replicas", "0"), FORWARDS]);
+    let mut cluster = Cluster::prepare(3, &[("--cluster-replicas", "0")]);
     let forwards = free_address();
     cluster.set(0, "--forward-port", &forwards.port().to_string());
     cluster.run_until_settled();
@@ -428,9 +428,9 @@ fn the_forward_port_serves_standalone_clients() {
     plain.check_matches("CLUSTER SLOTS", "*");
     plain.check(&format!("SET {key} value"), "OK");
     plain.check(&format!("GET {key}"), "value");
-    // The other port serves keys of others, too, and commands without keys are about the node alone.
+    // The other port redirects, and commands without keys are about the node alone.
     let mut client = cluster.client(0);
-    client.check(&format!("GET {key}"), "value");
+    client.check_matches(&format!("GET {key}"), "MOVED *");
     for (number, count) in [(0, "0"), (cluster.primary_of(&key), "1")] {
         cluster.client(number).check("DBSIZE", count);
     }

@@ -11,7 +11,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
 
-const PLAIN: &[(&str, &str)] = &[("--cluster-replicas", "0"), ("--routing", "auto")];
+const PLAIN: &[(&str, &str)] = &[("--cluster-replicas", "0"), ("--routing", "forward")];
 
 /// The elements of lists, in order.
 fn elements(replies: impl IntoIterator<Item = Reply>) -> Vec<usize> {

@@ -110,7 +110,7 @@ fn a_replica_reports_no_deletion_of_keys_that_have_moved() {
 #[test]
 fn the_subscribers_of_a_replica_do_not_depend_on_its_primary() {
     let _permit = side_by_side();
-    let flags = [("--cluster-replicas", "1"), ("--routing", "redirect"), ("--cluster-node-timeout", "60000")];
+    let flags = [("--cluster-replicas", "1"), ("--cluster-node-timeout", "60000")];
     let mut faces = Faces::start(4, &flags);
     let [(primary, replica), (far_primary, _)] = faces.two_shards();
     let (mut near, mut far) = (faces.cluster.client(replica), faces.cluster.client(far_primary));
@@ -170,7 +170,7 @@ fn a_replica_that_counts_as_failed_gets_its_messages_when_it_resumes() {
 #[test]
 fn a_shard_message_of_a_transaction_or_script_reaches_its_shard_from_any_node() {
     let _permit = side_by_side();
-    let faces = Faces::start(4, &[("--cluster-replicas", "1"), ("--routing", "redirect")]);
+    let faces = Faces::start(4, &[("--cluster-replicas", "1")]);
     let [(primary, replica), _] = faces.two_shards();
     let mut listeners = [faces.cluster.client(primary), faces.cluster.client(replica), faces.plain(replica)].map(resp3);
     for listener in &mut listeners {

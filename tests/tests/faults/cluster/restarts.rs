@@ -47,7 +47,7 @@ fn a_cluster_of_which_all_nodes_were_killed_comes_back_as_it_was() {
 #[ignore = "a variation; tests/long runs it"]
 fn clients_wait_through_a_full_restart_until_the_cluster_state_is_ok() {
     let _permit = side_by_side();
-    let flags = [("--cluster-replicas", "0"), ("--routing", "auto"), ("--forward-timeout", "30000")];
+    let flags = [("--cluster-replicas", "0"), ("--routing", "forward"), ("--forward-timeout", "30000")];
     let mut cluster = Cluster::start(3, &flags);
     let key_of = |node| (0..).map(|number| format!("key{number}")).find(|key| cluster.primary_of(key) == node);
     let keys: Vec<String> = (0..3).filter_map(key_of).collect();
@@ -69,7 +69,7 @@ fn clients_wait_through_a_full_restart_until_the_cluster_state_is_ok() {
     for (node, key) in keys.iter().enumerate() {
         // A cluster client does not wait.
         let mut client = cluster.client(node);
-        client.check("READWRITE", "OK");
+        client.check("CONFIG SET routing redirect", "OK");
         client.check(&format!("SET {key} value"), "OK");
     }
 }

@@ -41,7 +41,7 @@ fn a_rule_reaches_all_nodes_including_later_ones() {
 #[test]
 fn a_lease_ends_with_its_primary_and_works_through_forwarding() {
     let _permit = side_by_side();
-    let mut cluster = Cluster::start(3, &[("--cluster-replicas", "1"), ("--routing", "auto")]);
+    let mut cluster = Cluster::start(3, &[("--cluster-replicas", "1"), ("--routing", "forward")]);
     cluster.wait_until_healthy();
     cluster.client(0).check(&format!("CACHE.RULE SET hot: {RULE}"), "OK");
     let primary = cluster.primary_of("hot:1");
@@ -145,7 +145,7 @@ fn soft_ttls_and_guards_move_with_their_slots() {
 fn callers_that_share_a_connection_to_any_node_load_a_key_once() {
     const CALLERS: usize = 300;
     let _turn = side_by_side();
-    let cluster = Cluster::start(3, &[("--cluster-replicas", "0"), ("--routing", "auto")]);
+    let cluster = Cluster::start(3, &[("--cluster-replicas", "0"), ("--routing", "forward")]);
     cluster.wait_until_healthy();
     let rule = "lease on lease-wait 10m lease-time 10m stale-while-revalidate 10m";
     cluster.client(0).check(&format!("CACHE.RULE SET hot: {rule}"), "OK");
@@ -172,7 +172,7 @@ fn callers_that_share_a_connection_to_any_node_load_a_key_once() {
 fn forwarded_reads_keep_their_order_and_their_nils_count() {
     let _turn = side_by_side();
     let rule = ("--rule", "hot: lease on lease-mget on lease-wait 10m lease-time 10m");
-    let cluster = Cluster::start(3, &[("--cluster-replicas", "0"), ("--routing", "auto"), rule]);
+    let cluster = Cluster::start(3, &[("--cluster-replicas", "0"), ("--routing", "forward"), rule]);
     cluster.wait_until_healthy();
     let primary = cluster.primary_of("{a}");
     let mut holder = cluster.client(primary);
@@ -227,7 +227,7 @@ fn a_search_by_pattern_outdates_the_loads_of_all_shards() {
 /// Two shards whose leases never end by themselves, and keys that node 0 has to forward.
 fn cluster_with_remote_keys() -> (Cluster, [String; 2]) {
     let rule = ("--rule", "hot: lease on lease-wait 10m lease-time 10m");
-    let cluster = Cluster::start(2, &[("--cluster-replicas", "0"), ("--routing", "auto"), rule]);
+    let cluster = Cluster::start(2, &[("--cluster-replicas", "0"), ("--routing", "forward"), rule]);
     cluster.wait_until_healthy();
     let mut keys = (0..).map(|number| format!("hot:{number}")).filter(|key| cluster.primary_of(key) == 1);
     let keys = [keys.next().unwrap(), keys.next().unwrap()];
@@ -291,7 +291,7 @@ fn forwarded_waits_for_the_keys_of_each_other_end() {
 fn a_moved_slot_keeps_the_load_after_a_purge_and_not_the_one_before() {
     let _turn = side_by_side();
     let rule = ("--rule", "hot: lease on lease-time 10m");
-    let mut cluster = Cluster::start(1, &[("--cluster-replicas", "0"), ("--routing", "auto"), rule]);
+    let mut cluster = Cluster::start(1, &[("--cluster-replicas", "0"), ("--routing", "forward"), rule]);
     let keys: Vec<String> = (0..20).map(|number| format!("hot:{number}")).collect();
     let mut early = cluster.client(0);
     let mut late = cluster.client(0);

@@ -6,7 +6,7 @@ use larder_tests::cluster::Cluster;
 
 /// A cluster, a client of the node that owns `{k}`, and one of the other node.
 fn start() -> (Cluster, TestClient, TestClient) {
-    let cluster = Cluster::start(2, &[("--cluster-replicas", "0"), ("--routing", "auto")]);
+    let cluster = Cluster::start(2, &[("--cluster-replicas", "0"), ("--routing", "forward")]);
     let owner = cluster.primary_of("{k}");
     let direct = cluster.client(owner);
     let relayed = cluster.client(1 - owner);

@@ -156,7 +156,7 @@ fn a_cluster_client_changes_functions_on_each_primary() {
 #[test]
 fn the_error_of_a_malformed_request_comes_before_that_of_its_slots() {
     let _permit = side_by_side();
-    let cluster = Cluster::start(1, &[("--routing", "redirect")]);
+    let cluster = Cluster::start(1, &[]);
     cluster.wait_until_healthy();
     let mut client = cluster.client(0);
     for (commands, error) in [(["GET a", "GET", "GET b"], "EXECABORT*"), (["GET a", "GET b", "GET"], "CROSSSLOT*")] {

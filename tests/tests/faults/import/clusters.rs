@@ -93,7 +93,7 @@ fn under_writes<T>(nodes: Vec<SocketAddr>, keys: usize, work: impl FnOnce(&Atomi
     let is_over = AtomicBool::new(false);
     thread::scope(|scope| {
         scope.spawn(|| {
-            let (mut client, mut random) = (ClusterClient::new(nodes).redirected(), Random::new(keys as u64));
+            let (mut client, mut random) = (ClusterClient::new(nodes), Random::new(keys as u64));
             let started = Instant::now();
             for count in (0..5_000_000).take_while(|_| !is_over.load(Relaxed)) {
                 let words = write(random.below(keys + keys / 10), count);
@@ -292,11 +292,11 @@ fn nodes_are_reached_by_host_name_if_the_cluster_prefers_that() {
 }
 
 #[test]
-fn a_drain_of_a_target_that_forwards_is_no_foreign_writer() {
+fn a_drain_of_the_target_is_no_foreign_writer() {
     const KEYS: usize = 3000;
     let _permit = TestPermit::acquire(TestLoad::UnderLoad);
     let mut source = Node::start();
-    let target = Cluster::start(3, &[("--cluster-replicas", "0"), ("--routing", "auto")]);
+    let target = Cluster::start(3, &[("--cluster-replicas", "0")]);
     let mut importer = Importer::start(source.address(), target.address(0), "--follow --source-load 100%");
     importer.expect("following");
     target.client(0).call(&format!("CLUSTER CHANGE leave {}", target.id(1)));

@@ -99,7 +99,7 @@ fn a_node_without_capture_is_skipped_until_it_reloads() {
     let text = std::fs::read_to_string(&path).expect("the file exists");
     let plain = std::fs::read_to_string(origins(&shop, "", &[rule("p", NAME, "")])).expect("the file exists");
     let files = [0, 1].map(|node| shop.folder.write(&format!("origins-{node}.toml"), &plain));
-    let mut cluster = Cluster::prepare(2, &[("--cluster-replicas", "0"), ("--routing", "auto")]);
+    let mut cluster = Cluster::prepare(2, &[("--cluster-replicas", "0"), ("--routing", "forward")]);
     (0..2).for_each(|node| cluster.set(node, "--origins", &files[node]));
     cluster.run_until_settled();
     let install = |node: usize, text: &str| {
@@ -157,7 +157,7 @@ fn changes_travel_over_tls_between_nodes_with_restricted_users() {
     let file = names(&shop, "");
     let flags = [
         ("--cluster-replicas", "0"),
-        ("--routing", "auto"),
+        ("--routing", "forward"),
         ("--origins", file.as_str()),
         ("--tls-cluster", "yes"),
         ("--tls-ca-cert-file", ca.as_str()),

@@ -225,7 +225,7 @@ fn shards_without_replicas_keep_their_keys_through_a_rolling_restart() {
     let shop = shop(DatabaseKind::Postgres);
     shop.execute("INSERT INTO products SELECT n, 'old' FROM generate_series(10, 49) n");
     let file = capturing_origins(&shop, "", &[rule("p", NAME, "")]);
-    let flags = [("--cluster-replicas", "0"), ("--origins", &file), ("--routing", "auto"), ("--save", "3600 1")];
+    let flags = [("--cluster-replicas", "0"), ("--origins", &file), ("--routing", "forward"), ("--save", "3600 1")];
     let mut cluster = Cluster::start(3, &flags);
     let keys = |ids: std::ops::Range<u32>| Vec::from_iter(ids.map(|id| format!("p:{id}"))).join(" ");
     (0..3).for_each(|node| wait_until_capturing(&mut cluster.client(node)));

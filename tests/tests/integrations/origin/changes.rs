@@ -286,7 +286,7 @@ fn the_keys_of_a_warm_list_are_loaded_from_their_origin() {
 fn filled_cluster(shop: &Database, nodes: usize, replicas: &str) -> Cluster {
     let file = listening_origins(shop, "");
     let cluster =
-        Cluster::start(nodes, &[("--cluster-replicas", replicas), ("--origins", &file), ("--routing", "auto")]);
+        Cluster::start(nodes, &[("--cluster-replicas", replicas), ("--origins", &file), ("--routing", "forward")]);
     wait_for_cluster_listeners(shop, &cluster);
     check_names(&mut cluster.client(0), |_| "old");
     cluster

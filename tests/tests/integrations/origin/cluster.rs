@@ -24,7 +24,7 @@ pub fn start(replicas: &str, origins: &str) -> Cluster {
     let flags = [
         ("--cluster-replicas", replicas),
         ("--origins", origins),
-        ("--routing", "auto"),
+        ("--routing", "forward"),
         ("--forward-timeout", "300000"),
     ];
     Cluster::start(3, &flags)
@@ -145,7 +145,7 @@ fn a_failover_costs_one_more_load() {
     }
     web.release();
     clients.iter_mut().for_each(|client| (0..20).for_each(|_| client.expect("/1")));
-    clients.iter_mut().for_each(|client| client.check("READONLY", "OK"));
+    clients.iter_mut().for_each(|client| client.check_all(&["CONFIG SET routing redirect", "READONLY"], "OK"));
     web.respond(200, &["cache-control: no-store"], "v");
     cluster.wait_until("the replica redirects a miss", |_| {
         clients.iter_mut().any(|it| it.text("GET p:2").starts_with("MOVED"))

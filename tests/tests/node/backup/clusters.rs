@@ -47,7 +47,7 @@ fn each_key_is_copied_once_while_slots_move() {
     /// A hash tag of slot 0, whose shard is saved first.
     const FIRST_SLOT: &str = "{06S}";
     let _permit = TestPermit::acquire(TestLoad::UnderLoad);
-    let cluster = Cluster::start(2, &[("--cluster-replicas", "0"), ("--routing", "redirect")]);
+    let cluster = Cluster::start(2, &[("--cluster-replicas", "0")]);
     let (at, (mock, endpoint)) = (cluster.address(0), Mock::start(&[]));
     cluster.client(0).check(&format!("CLUSTER KEYSLOT {FIRST_SLOT}"), "0");
     let first = cluster.primary_of(FIRST_SLOT);

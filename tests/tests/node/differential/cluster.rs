@@ -8,10 +8,6 @@ use larder_tests::{Node, wait_until};
 pub fn start(start_node: fn(&[(&str, &str)]) -> Node, flags: &[(&str, &str)]) -> [Node; 2] {
     let flags = [flags, &[("--cluster-node-timeout", "60000")]].concat();
     let mut nodes = found_by_commands(start_node, &flags, ["2000 16383", "0 1999"]);
-    for node in &mut nodes {
-        // Redis always redirects, and lacks this setting.
-        node.call("CONFIG SET routing redirect");
-    }
     wait_until("the compared node serves its keys", || !nodes[0].call("GET a").is_error());
     nodes
 }
@@ -23,9 +19,6 @@ pub fn start_with_replica(start_node: fn(&[(&str, &str)]) -> Node, flags: &[(&st
     let primary = nodes[0].text("CLUSTER MYID");
     wait_until("the replica knows its primary", || !nodes[2].call(&format!("CLUSTER REPLICATE {primary}")).is_error());
     wait_until("the replica is in sync", || nodes[2].info("master_link_status").as_deref() == Some("up"));
-    for node in &mut nodes {
-        node.call("CONFIG SET routing redirect");
-    }
     nodes
 }
 

@@ -12,7 +12,7 @@ fn the_commands_of_java_and_go_clients_get_the_replies_of_one_server() {
     if Node::larder().is_none() {
         return;
     }
-    let (_shards, node, address) = Shards::start(&[("--cross-slot", "refuse"), ("--routing", "redirect")], true);
+    let (_shards, node, address) = Shards::start(&[("--cross-slot", "refuse")], true);
     let (mut ours, mut theirs) = (node.connect_to(address), Node::redis_8(&[]));
     for name in ["go-redis", "jedis", "lettuce", "redisson", "rueidis", "spring"] {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("clients/replays/{name}.txt"));

@@ -113,10 +113,12 @@ impl TlsCluster {
 #[test]
 fn a_held_write_is_dropped_if_its_client_has_given_up() {
     let mut cluster = TlsCluster::prepare("departures", 2, TestLoad::UnderLoad);
-    cluster.found(2, &format!("{ONLY_TLS} --cluster-replicas 0 --routing auto --workers 1"));
+    cluster.found(2, &format!("{ONLY_TLS} --cluster-replicas 0 --routing forward --workers 1"));
     cluster.wait_for_halves();
     let (mut patient, mut impatient, mut owner) = (cluster.client(0), cluster.client(0), cluster.client(1));
     (0..20).for_each(|number| patient.check(&format!("SET key{number} 0"), "OK"));
+    // So that it picks one of its own keys.
+    owner.check("CONFIG SET routing redirect", "OK");
     let key = owner.text("RANDOMKEY");
     owner.check("CLIENT PAUSE 60000 WRITE", "OK");
     impatient.send(&format!("SET {key} late"));
@@ -159,7 +161,7 @@ fn slots_move_and_commands_are_forwarded_without_a_plain_port() {
 fn clients_get_ports_of_their_kind_before_and_after_nodes_turn_to_tls() {
     let mut cluster = TlsCluster::prepare("ports", 2, TestLoad::Waiting);
     for between_nodes in ["no", "yes"] {
-        cluster.found(2, &format!("--tls-cluster {between_nodes} --cluster-replicas 0 --routing redirect"));
+        cluster.found(2, &format!("--tls-cluster {between_nodes} --cluster-replicas 0"));
         cluster.wait_for_halves();
         let [first, second] = &cluster.members[..] else { unreachable!() };
         let for_nodes = if between_nodes == "yes" { &second.tls } else { &second.plain };
@@ -290,7 +292,7 @@ fn the_forward_port_with_tls_covers_all_shards() {
     let mut cluster = TlsCluster::prepare("forward-tls", 3, TestLoad::Waiting);
     let port = free_port();
     cluster.nodes.set(0, "--forward-tls-port", &port);
-    cluster.found(3, &format!("{ONLY_TLS} --cluster-replicas 0 --routing redirect"));
+    cluster.found(3, &format!("{ONLY_TLS} --cluster-replicas 0"));
     let mut connection = cluster.certificates.open(&port, Some(&cluster.own)).unwrap();
     let mut call = |line: &str| larder_tests::render(&connection.call(&larder_tests::split(line)).unwrap());
     assert_eq!(call("MSET a 1 b 2 c 3"), "OK");
