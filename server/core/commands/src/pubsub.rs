@@ -197,7 +197,7 @@ fn send(cx: &mut Ctx<'_>, args: &mut Args<'_>, kind: ChannelKind) -> Outcome {
         ChannelKind::Regular => send_to_all_nodes(cx, channel, message),
         ChannelKind::Shard => send_to_shard(cx, channel, message),
     };
-    if cx.session.is_forwarder() || cx.session.is_on_forward_port(engine) {
+    if cx.session.is_forwarder() || cx.session.applies_to_cluster(engine) {
         receivers += count_remote_receivers(engine, kind, channel);
     }
     cx.reply.count(receivers);

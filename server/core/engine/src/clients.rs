@@ -119,6 +119,9 @@ pub struct Subscribed {
     pub channels: AtomicU32,
     pub patterns: AtomicU32,
     pub shard_channels: AtomicU32,
+    /// Whether other nodes relay their messages for these subscriptions. It is decided at the first one, since
+    /// `routing` may change before the last one ends.
+    pub is_relayed: AtomicBool,
 }
 
 impl Subscribed {

@@ -1,4 +1,5 @@
-//! Relays: messages that arise on other nodes, for this node's clients on `forward-port`.
+//! Relays: messages that arise on other nodes, for this node's plain clients: on `forward-port`, or with
+//! `routing forward`.
 //!
 //! A relay is a set of [connections to other nodes](PeerConnectionOptions::relay) over which these push messages. It exists only
 //! while a client needs it. Whenever one of its connections opens, it first tells the other node all that it wants.

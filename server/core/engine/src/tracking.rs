@@ -16,7 +16,7 @@ pub struct TrackingOptions {
     pub caching: Option<bool>,
     /// The prefixes of broadcasting mode. An empty one matches all keys.
     pub prefixes: Vec<Box<[u8]>>,
-    /// Whether the connection is one to `forward-port`, so that other nodes track keys for it, too.
+    /// Whether the connection takes the cluster for one server, so that other nodes track keys for it, too.
     pub is_relayed: bool,
 }
 

@@ -5,6 +5,7 @@ use larder_base::number::push_integer;
 use larder_engine::Engine;
 use larder_engine::clients::Client;
 use larder_engine::pubsub::{PubSub, Subscribers, SubscriptionKind};
+use std::sync::atomic::Ordering::Relaxed;
 
 /// The kind of channel a message is published on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,7 +16,7 @@ pub enum ChannelKind {
     Shard,
 }
 
-/// Where a message comes from, which decides how subscribers on `forward-port` get it exactly once.
+/// Where a message comes from, which decides how subscribers with relays get it exactly once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MessageSource {
     /// Every node publishes it.
@@ -42,7 +43,7 @@ impl ChannelKind {
 /// unread messages exceed the output limit.
 pub fn publish(engine: &Engine, kind: ChannelKind, source: MessageSource, channel: &[u8], message: &[u8]) -> usize {
     let is_receiver =
-        |client: &Client| source != MessageSource::Repeated || !engine.cluster.is_forward_port(client.local.port());
+        |client: &Client| source != MessageSource::Repeated || !client.subscribed.is_relayed.load(Relaxed);
     let sent = publish_in(engine, &engine.pubsub, kind, channel, message, is_receiver);
     if source == MessageSource::Here {
         for &kind in kind.subscription_kinds() {

@@ -10,6 +10,7 @@ use larder_engine::keyspace_events::EventsSource;
 use larder_engine::peer_reply::{Relay, encode_request, request_words};
 use larder_engine::pubsub::{Subscribers, SubscriptionKind};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// The setting that selects keyspace events.
 const EVENTS_SETTING: &str = "notify-keyspace-events";
@@ -72,7 +73,7 @@ fn receive_message(engine: &Engine, worker: usize, message: &[u8]) {
     let (Some(first), Some(name)) = (words.next(), words.next()) else { return };
     let send = |receivers: &Subscribers| {
         for client in receivers.iter() {
-            if client.worker() == worker && engine.cluster.is_forward_port(client.local.port()) {
+            if client.worker() == worker && client.subscribed.is_relayed.load(Relaxed) {
                 deliver(engine, client, message);
             }
         }

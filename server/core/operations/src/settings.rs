@@ -3,8 +3,8 @@
 use crate::warm::marks;
 use crate::{last_stop, rules, users};
 use larder_base::user_data;
-use larder_config::NamedVariants;
 use larder_config::policies::Policies;
+use larder_config::{NamedVariants, Routing};
 use larder_engine::feature::NodeEvent;
 use larder_engine::warm::WarmPhase;
 use larder_engine::{ConnectionPolicy, Engine};
@@ -25,7 +25,7 @@ pub fn apply(engine: &Engine) {
     engine.replication.apply_settings(&engine.settings, &engine.store);
     engine.cluster.set_routing(live.routing(), live.forward_timeout());
     engine.cluster.set_forward_ports(live.forward_port(), live.forward_tls_port());
-    if live.forward_port() != 0 || live.forward_tls_port() != 0 {
+    if live.forward_port() != 0 || live.forward_tls_port() != 0 || live.routing() == Routing::Forward {
         engine.clients.randomize_ids();
     }
     users::apply_requirepass(engine);

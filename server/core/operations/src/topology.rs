@@ -106,9 +106,8 @@ fn redirect_waiting_clients(engine: &Engine, view: &ClusterView) {
 /// `Session::follow_topology`.
 fn end_shard_channels(engine: &Engine, has_left: &impl Fn(&[u8]) -> bool) {
     let output_max = engine.tuning.pubsub_output().hard;
-    // On `forward-port`, the messages come from whichever node has the slot.
-    let is_ended =
-        |name: &[u8], client: &Client| has_left(name) && !engine.cluster.is_forward_port(client.local.port());
+    // Relayed messages come from whichever node has the slot.
+    let is_ended = |name: &[u8], client: &Client| has_left(name) && !client.subscribed.is_relayed.load(Relaxed);
     for (name, client) in engine.pubsub.shard_channels.remove_matching(is_ended) {
         let count = client.subscribed.shard_channels.load(Relaxed).saturating_sub(1);
         client.subscribed.shard_channels.store(count, Relaxed);

@@ -46,7 +46,7 @@ fn run(options: &ConnectOptions, config: &Config, is_json: bool) -> Result<(), N
     for address in if primaries.is_empty() { vec![endpoint.address.clone()] } else { primaries } {
         evidence.add(read(&address)?);
     }
-    // Replicas count cross-slot commands too. The findings about keys do not depend on reaching it.
+    // Replicas count cross-slot commands too. The findings about keys do not depend on reaching them.
     for node in nodes.iter().filter(|node| node.slots.is_empty() && node.is_up) {
         if let Ok(other) = read(&node.address) {
             evidence.cross_slot_commands += other.cross_slot_commands;

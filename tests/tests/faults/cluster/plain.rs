@@ -225,7 +225,7 @@ fn messages_reach_the_subscribers_of_every_node() {
     let mut client = cluster.client(0);
     client.check("MULTI", "OK");
     client.check("PUBLISH news queued", "QUEUED");
-    client.check("EXEC", "[1]");
+    client.check("EXEC", "[4]");
     for subscriber in &mut subscribers {
         subscriber.expect(r#"["message", "news", "queued"]"#);
     }
@@ -235,6 +235,34 @@ fn messages_reach_the_subscribers_of_every_node() {
     listener.check(&format!("SSUBSCRIBE {channel}"), &format!(r#"["ssubscribe", "{channel}", 1]"#));
     client.check(&format!("SPUBLISH {channel} hello"), "1");
     listener.expect(&format!(r#"["smessage", "{channel}", "hello"]"#));
+}
+
+#[test]
+fn events_invalidations_and_scripts_never_cover_only_one_shard() {
+    let _permit = side_by_side();
+    let cluster = Cluster::start(3, &[("--cluster-replicas", "0"), FORWARDS, ("--notify-keyspace-events", "E$")]);
+    let far = elsewhere(&cluster, "far");
+    let mut owner = cluster.client(cluster.primary_of(&far));
+    let mut subscriber = cluster.client(0);
+    subscriber.check("SUBSCRIBE __keyevent@0__:set", r#"["subscribe", "__keyevent@0__:set", 1]"#);
+    owner.check("PUBSUB NUMSUB __keyevent@0__:set", r#"["__keyevent@0__:set", 1]"#);
+    owner.check(&format!("SET {far} old"), "OK");
+    subscriber.expect(&format!(r#"["message", "__keyevent@0__:set", "{far}"]"#));
+
+    let mut reader = cluster.client(0);
+    reader.check_matches("HELLO 3", "*");
+    reader.check("CLIENT TRACKING ON", "OK");
+    reader.check(&format!("GET {far}"), "old");
+    owner.check(&format!("SET {far} new"), "OK");
+    wait_until("the key is invalidated", || {
+        reader.check("PING", "PONG");
+        reader.connection().take_pushes().iter().any(|push| push[0].as_bytes() == Some(b"invalidate"))
+    });
+
+    for call in ["'flushdb'", "'keys', '*'"] {
+        owner.check_matches(&format!("EVAL \"return redis.call({call})\" 0"), "ERR * only one shard *");
+    }
+    owner.check("DBSIZE", "1");
 }
 
 /// Increments one client's counters through one node and checks each reply. Returns the number of commands and of

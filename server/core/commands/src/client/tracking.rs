@@ -196,7 +196,7 @@ fn overlapping(one: &[u8], which: &[u8], other: &[u8]) -> ErrorReply {
 
 fn enable_tracking(cx: &mut Ctx<'_>, options: TrackingArgs<'_>) {
     let id = cx.session.client.id;
-    let is_relayed = cx.session.is_on_forward_port(cx.engine);
+    let is_relayed = cx.session.applies_to_cluster(cx.engine);
     let tracking = cx.session.tracking.get_or_insert_with(Box::<TrackingOptions>::default);
     tracking.is_relayed = is_relayed;
     tracking.opt_in = options.opt_in;

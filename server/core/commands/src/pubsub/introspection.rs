@@ -110,7 +110,7 @@ const NUMPAT: Command = Command {
 
 fn numpat(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
     let mut count = cx.engine.pubsub.patterns.len();
-    if cx.session.sees_one_server(cx.engine) {
+    if covers_all_nodes(cx) {
         for pattern in cx.engine.relays.remote.names(SubscriptionKind::Pattern) {
             let mut is_here = false;
             cx.engine.pubsub.patterns.with_subscribers(&pattern, |_| is_here = true);
@@ -125,7 +125,12 @@ fn local_channels(engine: &Engine, kind: SubscriptionKind) -> &Channels {
     if kind == SubscriptionKind::ShardChannel { &engine.pubsub.shard_channels } else { &engine.pubsub.channels }
 }
 
-/// Whether to add the subscriptions on the `forward-port` of other nodes. A script or a transaction cannot ask those nodes.
+/// Whether the client takes the subscribers of all nodes for those of one server.
+fn covers_all_nodes(cx: &Ctx<'_>) -> bool {
+    cx.session.sees_one_server(cx.engine) || cx.session.applies_to_cluster(cx.engine)
+}
+
+/// Whether to add the subscriptions of other nodes' plain clients. A script or a transaction cannot ask those nodes.
 fn answers_for_cluster(cx: &Ctx<'_>) -> bool {
-    cx.session.in_transaction() && cx.session.sees_one_server(cx.engine)
+    cx.session.in_transaction() && covers_all_nodes(cx)
 }

@@ -1,4 +1,4 @@
-//! What a connection's commands tell the other nodes: its subscriptions and tracking on `forward-port`, and its scripts.
+//! What a connection's commands tell the other nodes: the subscriptions and tracking of a plain client, and scripts.
 
 use super::Session;
 use crate::Engine;
@@ -66,9 +66,9 @@ impl Session {
         let _ = self.forwarding().send(forwarded, &engine.cluster.view(), &client, false);
     }
 
-    /// Tells all nodes that a client on `forward-port` has begun (1) or ended (-1) a subscription.
+    /// Tells all nodes that a plain client has begun (1) or ended (-1) a subscription.
     pub(super) fn relay_subscription(&mut self, engine: &Engine, kind: SubscriptionKind, name: &[u8], change: i32) {
-        if !self.is_on_forward_port(engine) {
+        if !self.client.subscribed.is_relayed.load(Relaxed) {
             return;
         }
         let request = engine.relays.count_subscriber(self.worker, kind, name, change, engine.clock.steady_ms());
@@ -82,12 +82,12 @@ impl Session {
     /// Lets the reply that the handler writes next wait until the nodes know of the client's subscriptions. So it gets every
     /// event that follows the reply.
     pub fn await_relayed_subscriptions(&mut self, engine: &Engine, reply: &Reply) {
-        if self.is_on_forward_port(engine) {
+        if self.applies_to_cluster(engine) {
             self.announce(engine, running_nodes(engine), ping_request(), subscription_options(self.worker), reply);
         }
     }
 
-    /// Lets other nodes track keys for a client on `forward-port`, after `CLIENT TRACKING ON`. Returns whether that replaces
+    /// Lets other nodes track keys for a plain client, after `CLIENT TRACKING ON`. Returns whether that replaces
     /// a relay with other options, so that they forget its keys.
     pub fn relay_tracking(&mut self, engine: &Engine, reply: &Reply) -> bool {
         let Some(tracking) = self.tracking.as_ref().filter(|tracking| tracking.is_relayed) else { return false };

@@ -23,9 +23,10 @@ impl Session {
         }
     }
 
-    /// Whether commands without keys, such as `FLUSHALL` and `DBSIZE`, apply to the whole cluster instead of this node.
+    /// Whether subscriptions, tracking and commands without keys, such as `FLUSHALL` and `DBSIZE`, apply to the whole
+    /// cluster instead of this node.
     pub fn applies_to_cluster(&self, engine: &Engine) -> bool {
-        self.routing(engine) == Routing::Forward
+        engine.cluster.is_on() && self.kind != SessionKind::Sentinel && self.routing(engine) == Routing::Forward
     }
 
     /// Whether the connection is one to `forward-port` or `forward-tls-port`, where the cluster is one standalone server.
@@ -55,7 +56,7 @@ impl Session {
 
     /// Whether the client gets the redirection error, instead of having its command forwarded.
     pub fn is_redirected(&self, engine: &Engine) -> bool {
-        // Only `forward-port` relays invalidation messages from the node that has the key.
+        // Tracking that began before `routing` changed gets no invalidation messages from other nodes.
         self.routing(engine) == Routing::Redirect || self.tracking.as_ref().is_some_and(|tracking| !tracking.is_relayed)
     }
 

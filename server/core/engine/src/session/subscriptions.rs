@@ -89,6 +89,9 @@ impl Session {
     /// Subscribes to a name, unless the connection already has. Returns the count for the confirmation.
     pub fn subscribe(&mut self, engine: &Engine, kind: SubscriptionKind, name: &[u8]) -> usize {
         let registry = self.registry(engine);
+        if self.subscriptions.is_none() {
+            self.client.subscribed.is_relayed.store(self.applies_to_cluster(engine), Relaxed);
+        }
         let subscriptions = self.subscriptions.get_or_insert_with(|| {
             registry.add_client();
             Box::default()

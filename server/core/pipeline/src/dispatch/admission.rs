@@ -494,7 +494,7 @@ impl Call<'_> {
     ) -> Result<(), ErrorReply> {
         const NON_LOCAL: ErrorReply =
             ErrorReply::text("ERR Script attempted to access a non local key in a cluster node");
-        // Only on `forward-port` do subscribers get the messages of other shards.
+        // Only plain clients that subscribe get the messages of other shards.
         if info.has_shard_channels
             && !session.may_cross_slots(self.engine)
             && self.slots(info).is_some_and(|slots| !self.engine.cluster.view().is_in_own_shard(slots.first))

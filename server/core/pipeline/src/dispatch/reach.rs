@@ -6,7 +6,7 @@ use larder_engine::cluster::{ClusterView, Health};
 use larder_engine::command_info::CommandInfo;
 use larder_engine::forwarding::ForwardPlan;
 use larder_engine::peer_reply::encode_request;
-use larder_engine::row::{FanOut, Flags, Reach, ReplyMerge};
+use larder_engine::row::{CommandGroup, FanOut, Flags, Reach, ReplyMerge};
 use larder_engine::session::Session;
 use larder_request::error_reply::ErrorReply;
 
@@ -22,7 +22,10 @@ impl Call<'_> {
         view: &ClusterView,
         session: &Session,
     ) -> Result<Option<ForwardPlan>, ErrorReply> {
-        let gather = match info.reach.filter(|_| session.is_on_forward_port(self.engine)) {
+        // With `routing forward`, a node has no other port on which to administer it alone.
+        let is_for_all = session.is_on_forward_port(self.engine)
+            || info.row.group == CommandGroup::PubSub && session.applies_to_cluster(self.engine);
+        let gather = match info.reach.filter(|_| is_for_all) {
             Some(Reach::AllNodes(gather)) => gather,
             Some(Reach::AllNodesIfShared) if self.has_shared_settings()? => ReplyMerge::AllOk,
             Some(Reach::Refused(advice)) if !view.has_all_slots() => return Err(covers_one_shard(info, advice)),
@@ -52,7 +55,7 @@ impl Call<'_> {
     pub(super) fn check_reach_of_script(&self, info: &CommandInfo, session: &Session) -> Result<(), ErrorReply> {
         let is_about_all_keys =
             matches!(info.fan_out, FanOut::AllShards(_) | FanOut::Scan) && !info.row.flags.contains(Flags::BLOCKING);
-        if !is_about_all_keys || !session.is_on_forward_port(self.engine) && !session.is_forwarder() {
+        if !is_about_all_keys || !session.applies_to_cluster(self.engine) && !session.is_forwarder() {
             return Ok(());
         }
         if !self.engine.cluster.view().has_all_slots() {

@@ -349,7 +349,7 @@ impl Call<'_> {
             return session.is_forwarder() && session.queue.is_some();
         }
         // The messages for subscribers are relayed.
-        info.has_shard_channels && session.is_on_forward_port(self.engine)
+        info.has_shard_channels && session.applies_to_cluster(self.engine)
     }
 
     /// Whether `cluster-allow-reads-when-down` lets this primary run the command.
@@ -459,7 +459,7 @@ impl Call<'_> {
             return Err(error);
         }
         if info.has_shard_channels && !flags.contains(Flags::MAY_REPLICATE) {
-            // Only `forward-port` relays their messages.
+            // Only subscribers that are served here get their messages.
             return Err(error);
         }
         if info.row.flags.contains(Flags::WATCHES) {
@@ -547,7 +547,7 @@ impl Call<'_> {
     }
 }
 
-/// Lets the other nodes track the keys that a command reads, for a client with tracking on `forward-port`.
+/// Lets the other nodes track the keys that a command reads, for a plain client with tracking.
 #[cold]
 fn track_remotely(forwarded: &mut ForwardedRequest, info: &CommandInfo, session: &mut Session) {
     let Some(tracking) = &mut session.tracking else { return };

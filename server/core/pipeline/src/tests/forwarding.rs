@@ -620,10 +620,11 @@ fn cluster_clients_are_redirected() {
         assert!(!client.run(line).starts_with('-'), "{line}");
         check_forwarded(&mut client, "GET foo", &[(3, "GET foo")]);
     }
-    let mut client = self::client();
-    client.check("SSUBSCRIBE foo", MOVED);
+    // No other node tracks keys for this client.
+    let mut client = client_with(Routing::Redirect);
     client.set_protocol(3);
     client.check("CLIENT TRACKING ON", "+OK");
+    client.node.cluster.set_routing(Routing::Forward, TIMEOUT);
     client.check("GET foo", MOVED);
 }
 

@@ -85,7 +85,7 @@ fn a_node_answers_reads_of_a_hot_key_from_its_copy() {
     let mut tracking = client.connect();
     tracking.set_protocol(3);
     tracking.check("CLIENT TRACKING ON", "+OK");
-    tracking.check("GET foo", "-MOVED 12182 10.0.0.3:7003");
+    check_forwarded(&mut tracking, "GET foo", &[(3, "GET foo")]);
     let mut transaction = client.connect();
     transaction.check("MULTI", "+OK");
     transaction.check("GET foo", "+QUEUED");
