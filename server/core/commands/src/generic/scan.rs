@@ -71,7 +71,8 @@ pub const KEYS: Command = Command {
     flags: Flags::READONLY.union(Flags::DANGEROUS),
     tips: &["request_policy:all_shards", "nondeterministic_output_order"],
     scope: LockScope::Exclusive,
-    fan_out: Some(FanOut::AllShards(ReplyMerge::Concat)),
+    // While a slot moves, two shards have its keys.
+    fan_out: Some(FanOut::AllShards(ReplyMerge::Union)),
     databases: DatabaseArgs::Selected,
     ..super::GENERIC
 };

@@ -32,7 +32,6 @@ impl ReplyMerge {
             }
             ReplyMerge::Union => union(replies),
             ReplyMerge::Counts => columns(replies, i64::saturating_add),
-            ReplyMerge::Concat => concat(replies),
             ReplyMerge::Sum => numbers(replies, |a, b| a.saturating_add(b)),
             ReplyMerge::Min => numbers(replies, i64::min).or_else(|| columns(replies, i64::min)),
             ReplyMerge::AllOk => replies.first().map(|reply| reply.reply.to_vec()),
@@ -95,14 +94,6 @@ fn array(reply: &[u8]) -> Option<(usize, &[u8])> {
 /// The encoded length of the first value.
 fn element_len(bytes: &[u8]) -> Option<usize> {
     Scan::new(Limits::NONE).advance(bytes).ok()?
-}
-
-fn concat(replies: &[NodeReply<'_>]) -> Option<Vec<u8>> {
-    let arrays: Option<Vec<(usize, &[u8])>> = replies.iter().map(|reply| array(reply.reply)).collect();
-    let arrays = arrays?;
-    let mut reply = head(arrays.iter().map(|(len, _)| len).sum());
-    arrays.iter().for_each(|(_, elements)| reply.extend_from_slice(elements));
-    Some(reply)
 }
 
 fn elements(replies: &[NodeReply<'_>]) -> Option<Vec<u8>> {
@@ -230,13 +221,13 @@ mod tests {
         assert_eq!(merged(ReplyMerge::Min, &[(one, "*2 :0 :2"), (other, "*2 :1 :1")]), "*2 :0 :1");
         assert_eq!(merged(ReplyMerge::AllOk, &[(one, "+OK"), (other, "+OK")]), "+OK");
         assert_eq!(
-            merged(ReplyMerge::Concat, &[(one, "*1 $1 a"), (other, "*0"), (one, "*2 $1 b $1 c")]),
+            merged(ReplyMerge::Union, &[(one, "*1 $1 a"), (other, "*0"), (one, "*3 $1 b $1 a $1 c")]),
             "*3 $1 a $1 b $1 c"
         );
         assert_eq!(merged(ReplyMerge::AnyNonNull, &[(one, "$-1"), (other, "$1 k")]), "$1 k");
         assert_eq!(merged(ReplyMerge::AnyNonNull, &[(one, "_"), (other, "_")]), "_");
         for gather in
-            [ReplyMerge::Elements, ReplyMerge::Sum, ReplyMerge::AllOk, ReplyMerge::Concat, ReplyMerge::AnyNonNull]
+            [ReplyMerge::Elements, ReplyMerge::Sum, ReplyMerge::AllOk, ReplyMerge::Union, ReplyMerge::AnyNonNull]
         {
             assert_eq!(merged(gather, &[(one, "*0"), (other, "-OOM no"), (one, "-ERR x")]), "-OOM no", "{gather:?}");
         }
@@ -249,7 +240,7 @@ mod tests {
             (ReplyMerge::Elements, "*2 $1 a $-1"),
             (ReplyMerge::Elements, "*3 :1 :2"),
             (ReplyMerge::Sum, "+OK"),
-            (ReplyMerge::Concat, ":1"),
+            (ReplyMerge::Union, ":1"),
         ] {
             assert_eq!(merged(gather, &[(&[0, 1, 2], text)]), unexpected.trim_end(), "{gather:?} {text}");
         }

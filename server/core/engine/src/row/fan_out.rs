@@ -77,8 +77,6 @@ pub enum ReplyMerge {
     Union,
     /// Arrays of the same names, each followed by the sum of its counts.
     Counts,
-    /// Concatenated arrays.
-    Concat,
     /// A random reply that is not null.
     AnyNonNull,
     /// Reports, which the command's own function merges.

@@ -180,6 +180,15 @@ fn commands_about_all_keys_go_to_all_shards() {
 }
 
 #[test]
+fn keys_lists_a_key_once_while_two_shards_have_it() {
+    let mut client = client();
+    let sent = check_forwarded(&mut client, "KEYS f*o", &[(1, "KEYS f*o"), (3, "KEYS f*o")]);
+    answer(&sent[0], "*1 $3 foo");
+    answer(&sent[1], "*2 $3 fro $3 foo");
+    assert_eq!(done(&mut client, 0).as_deref(), Some("*2 $3 foo $3 fro"));
+}
+
+#[test]
 fn a_client_that_is_redirected_has_all_its_keys_on_the_connected_node() {
     let mut client = client_with(Routing::Redirect);
     client.check("SET foo 1", "-MOVED 12182 10.0.0.3:7003");

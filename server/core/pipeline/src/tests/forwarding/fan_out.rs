@@ -16,7 +16,7 @@ fn fan_out_follows_from_the_row() {
     }
     assert_eq!(fan_out("DBSIZE"), FanOut::AllShards(ReplyMerge::Sum));
     assert_eq!(fan_out("WAIT"), FanOut::AllShards(ReplyMerge::Min));
-    assert_eq!(fan_out("KEYS"), FanOut::AllShards(ReplyMerge::Concat));
+    assert_eq!(fan_out("KEYS"), FanOut::AllShards(ReplyMerge::Union));
     assert_eq!(fan_out("SCAN"), FanOut::Scan);
     assert!(matches!(fan_out("CACHE.TOP"), FanOut::AllShards(ReplyMerge::By(_))));
     let runs_on_several = |found: &&larder_engine::command_info::CommandInfo| FanOut::of(found.row) != FanOut::Single;
