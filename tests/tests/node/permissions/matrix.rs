@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 const LIST_NAMES: &[&str] = &["cache.top", "cluster|getkeysinslot", "keys", "randomkey", "scan"];
 
 /// These name no keys either. They change any key in permitted databases.
-const CHANGE_DATABASES: &[&str] = &["cache.clear", "cache.invalidate", "flushall", "flushdb", "swapdb"];
+const CHANGE_DATABASES: &[&str] = &["cache.invalidate", "flushall", "flushdb", "swapdb"];
 
 /// As in Redis, these need only permission to read, although they store a count or the position of a group.
 const READS_THAT_STORE: &[&str] = &["pfcount", "xreadgroup"];

@@ -76,6 +76,7 @@ pub const CLEAR: Command = Command {
     summary: "Invalidates all keys with a prefix: removes them, or with SOFT makes them stale.",
     complexity: "O(1)",
     args: &[text("prefix"), token("soft", "SOFT").optional()],
+    flags: INVALIDATION.flags.union(Flags::WRITES_PREFIX),
     tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
     ..INVALIDATION
 };

@@ -44,6 +44,19 @@ impl Pattern {
             PatternForm::Glob => glob::matches(&self.text, name, false),
         }
     }
+
+    /// Whether the pattern matches every name that begins with a prefix.
+    pub fn covers_prefix(&self, prefix: &[u8]) -> bool {
+        match self.form {
+            PatternForm::Exact => false,
+            PatternForm::Prefix => prefix.starts_with(&self.text[..self.text.len() - 1]),
+            PatternForm::Glob => {
+                // A last star that is escaped, or inside an unclosed class, is no wildcard. It rejects one of these bytes.
+                let goes_on = |byte: u8| self.matches(&[prefix, &[byte]].concat());
+                self.text.ends_with(b"*") && self.matches(prefix) && goes_on(0) && goes_on(b'*')
+            }
+        }
+    }
 }
 
 /// Like `starts_with` of slices, but rejects most names without a call of `memcmp`. The patterns of a user tend to differ
@@ -99,6 +112,27 @@ pub fn merge_channels(channels: &mut Vec<Pattern>) {
 mod tests {
     use super::*;
     use larder_testing::Random;
+
+    #[test]
+    fn a_pattern_covers_a_prefix_only_if_it_matches_whatever_follows() {
+        for (pattern, prefix, expected) in [
+            ("shop:*", "shop:", true),
+            ("shop:*", "shop:cart:", true),
+            ("*", "", true),
+            ("shop:[ab]:*", "shop:a:", true),
+            ("*:cache:*", "shop:cache:", true),
+            ("shop:*", "shop", false),
+            ("shop:*", "", false),
+            ("shop:", "shop:", false),
+            ("shop:?*", "shop:", false),
+            ("shop:*:page", "shop:1:page", false),
+            ("shop:*\\*", "shop:*", false),
+            ("shop:*[^a*", "shop:b", false),
+        ] {
+            let covers = Pattern::new(pattern.as_bytes()).covers_prefix(prefix.as_bytes());
+            assert_eq!(covers, expected, "{pattern} {prefix}");
+        }
+    }
 
     #[test]
     fn common_forms_match_like_globs() {

@@ -6,7 +6,7 @@ use super::{CommandCatalog, Denial, RuleError, has_spaces};
 use crate::access_args::KeyPermissions;
 use crate::command_info::CommandInfo;
 use crate::key_args::key_args;
-use crate::row::ChannelArgs;
+use crate::row::{ChannelArgs, Flags};
 use larder_base::number::parse_i64;
 use larder_request::words::RequestWords;
 use std::collections::BTreeSet;
@@ -137,6 +137,9 @@ impl Selector {
             let at = info.lock_keys.first;
             return if self.permits_key(words.get(at), needed) { Ok(()) } else { Err(Denial::Key(at)) };
         }
+        if info.row.flags.contains(Flags::WRITES_PREFIX) {
+            return if self.covers_prefix(words.get(1), KeyPermissions::WRITE) { Ok(()) } else { Err(Denial::Key(1)) };
+        }
         let words: Vec<&[u8]> = words.iter().collect();
         let denied = |key: &(usize, &[&str])| !self.permits_key(words[key.0], KeyPermissions::needed(key.1));
         key_args(info, &words).into_iter().find(denied).map_or(Ok(()), |(at, _)| Err(Denial::Key(at)))
@@ -187,14 +190,10 @@ impl Selector {
         self.permits_all_keys || self.permits_key(key, needed)
     }
 
-    /// Whether it lets all keys with a prefix be read: by a pattern that matches it, and goes on matching.
-    pub fn reads_prefix(&self, prefix: &[u8]) -> bool {
-        let is_open = |text: &[u8]| text.ends_with(b"*") && !text.ends_with(b"\\*");
-        let covers = |known: &KeyPattern| {
-            is_open(known.pattern.text()) && (known.pattern.text() == b"*" || known.pattern.matches(prefix))
-        };
-        self.permits_all_keys
-            || self.keys.iter().any(|known| known.permissions.include(KeyPermissions::READ) && covers(known))
+    /// Whether one of its patterns gives this access to all keys with a prefix.
+    pub fn covers_prefix(&self, prefix: &[u8], needed: KeyPermissions) -> bool {
+        let covers = |known: &KeyPattern| known.permissions.include(needed) && known.pattern.covers_prefix(prefix);
+        self.permits_all_keys || self.keys.iter().any(covers)
     }
 
     /// Whether the selector lets some key be read.

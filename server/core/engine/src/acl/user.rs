@@ -3,6 +3,7 @@
 use super::limits::UserLimits;
 use super::selector::Selector;
 use super::{CommandCatalog, Denial, RuleError, UserError, has_spaces};
+use crate::access_args::KeyPermissions;
 use crate::clients::DEFAULT_USER;
 use crate::command_info::CommandInfo;
 use larder_base::secret;
@@ -256,9 +257,11 @@ impl User {
 
     /// Whether a call may read every key with a prefix, in all databases.
     pub fn reads_prefix(&self, info: &CommandInfo, words: RequestWords<'_>, prefix: &[u8]) -> bool {
-        self.selectors
-            .iter()
-            .any(|it| it.databases_text().is_none() && it.check(info, words, 0).is_ok() && it.reads_prefix(prefix))
+        self.selectors.iter().any(|it| {
+            it.databases_text().is_none()
+                && it.check(info, words, 0).is_ok()
+                && it.covers_prefix(prefix, KeyPermissions::READ)
+        })
     }
 
     pub fn permits_all_channels(&self) -> bool {

@@ -100,6 +100,8 @@ bitflags::bitflags! {
         const AWAITS_REPLICAS = 1 << 55;
         /// Internal: the reply has the only copy of what the command removes, so an error in its place would lose that.
         const POPS = 1 << 57;
+        /// Internal: the first argument is a prefix, and the user needs write access to every key that begins with it.
+        const WRITES_PREFIX = 1 << 58;
     }
 }
 

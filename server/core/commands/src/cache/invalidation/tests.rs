@@ -397,3 +397,19 @@ fn an_invalidation_is_a_change_that_the_last_snapshot_lacks() {
         assert!(client.node.change_count() > saved, "{line}");
     }
 }
+
+#[test]
+fn a_user_clears_only_prefixes_whose_keys_it_may_write() {
+    let mut admin = TestClient::new();
+    admin.check("MSET shop:1 a shopping b bank:1 c", "+OK");
+    admin.check("ACL SETUSER app on nopass ~shop:* %R~bank:* ~one +@all -@dangerous +cache.clear", "+OK");
+    let mut app = admin.connect();
+    app.check("AUTH app x", "+OK");
+    for prefix in ["bank:", "bank: SOFT", "shop", "\"\"", "one"] {
+        app.check(&format!("CACHE.CLEAR {prefix}"), "-NOPERM No permissions to access a key");
+    }
+    let reply = app.run("EVAL \"return redis.call('CACHE.CLEAR', 'bank:')\" 0");
+    assert!(reply.contains("No permissions to access a key"), "{reply}");
+    app.check("CACHE.CLEAR shop:", "+OK");
+    admin.check("MGET shop:1 shopping bank:1", "*3 $-1 $1 b $1 c");
+}
