@@ -29,6 +29,11 @@ pub fn metrics(engine: &Engine, names: KeyNames) -> String {
     let fields = InfoFields::read(engine);
     redis_metrics::write(engine, &fields, &mut out);
     larder_metrics::write(engine, &fields, names, &mut out);
-    engine.features.all.iter().for_each(|feature| feature.metrics(engine, &mut out));
+    for feature in &engine.features.all {
+        feature.metrics(engine, &mut out);
+        if names == KeyNames::Shown {
+            feature.prefix_metrics(engine, &mut out);
+        }
+    }
     out.finish()
 }

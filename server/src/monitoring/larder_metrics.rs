@@ -73,7 +73,7 @@ pub fn write(engine: &Engine, fields: &InfoFields, names: KeyNames, out: &mut Ex
     node(engine, fields, out);
     info_numbers(fields, out);
     certificates(engine, out);
-    rules(engine, out);
+    rules(engine, names, out);
     if names == KeyNames::Shown {
         prefixes(engine, out);
     }
@@ -185,21 +185,27 @@ fn info_numbers(fields: &InfoFields, out: &mut Exposition) {
     }
 }
 
-fn rules(engine: &Engine, out: &mut Exposition) {
+/// A series for each rule. Where prefixes are hidden, each metric has one series without a label: the sum of all rules.
+fn rules(engine: &Engine, names: KeyNames, out: &mut Exposition) {
     let usage = engine.store.tenant_usage();
     let mut rules: Vec<_> =
         engine.rules.all().iter().map(|rule| (printable(&rule.prefix), rule_counters(rule, &usage))).collect();
     let of = |counters: &[(&str, u64)], name: &str| {
         counters.iter().find(|(counter, _)| *counter == name).map_or(0, |(_, count)| *count)
     };
-    if rules.len() > RULES_MAX {
+    if names == KeyNames::Shown && rules.len() > RULES_MAX {
         rules.sort_by_key(|(_, counters)| std::cmp::Reverse(of(counters, "hits") + of(counters, "misses")));
         rules.truncate(RULES_MAX);
     }
     for metric in RULE_METRICS {
         out.start(metric.name, metric.kind, metric.help);
-        for (prefix, counters) in &rules {
-            out.sample(&[("rule", prefix)], of(counters, metric.counter) as f64 / metric.per_unit);
+        if names == KeyNames::Shown {
+            for (prefix, counters) in &rules {
+                out.sample(&[("rule", prefix)], of(counters, metric.counter) as f64 / metric.per_unit);
+            }
+        } else if !rules.is_empty() {
+            let sum: f64 = rules.iter().map(|(_, counters)| of(counters, metric.counter) as f64).sum();
+            out.sample(&[], sum / metric.per_unit);
         }
     }
 }

@@ -53,12 +53,32 @@ fn only_readers_of_all_keys_see_their_names() {
 #[test]
 fn metrics_without_a_password_have_no_prefixes() {
     let (mut node, address) = start_with_key(("--metrics-without-password", "yes"));
+    node.check("CACHE.RULE SET hidden: ttl-jitter 5%", "OK");
     node.check("ACL SETUSER reader on >p ~* +info", "OK");
     node.check("CONFIG SET requirepass hush", "OK");
     for (headers, has_prefixes) in [("Host: localhost", false), (WRONG, false), (READER, true)] {
         let reply = get(address, "/metrics", headers);
         assert_eq!((reply.status, reply.body.contains("hidden:")), (200, has_prefixes), "{headers}");
     }
+}
+
+#[test]
+fn open_metrics_have_the_sum_of_all_rules() {
+    let (mut node, address) = start_with_admin_port(&[("--metrics-without-password", "yes")]);
+    // More rules than get a series of their own.
+    for number in 0..105 {
+        node.check(&format!("CACHE.RULE SET tenant{number}: max-entries 5"), "OK");
+        node.check(&format!("SET tenant{number}:1 v"), "OK");
+    }
+    node.check("ACL SETUSER reader on >p ~* +info", "OK");
+    node.check("CONFIG SET requirepass hush", "OK");
+    let open = get(address, "/metrics", "Host: localhost").body;
+    assert!(!open.contains("tenant"), "{open}");
+    let entries: Vec<&str> = open.lines().filter(|line| line.starts_with("larder_rule_entries")).collect();
+    assert_eq!(entries, ["larder_rule_entries 105"]);
+    let named = get(address, "/metrics", READER).body;
+    assert_eq!(named.matches("larder_rule_entries{rule=\"tenant").count(), 100);
+    assert!(!named.contains("\nlarder_rule_entries "), "a sum over the series would count twice");
 }
 
 #[test]
@@ -72,7 +92,13 @@ fn wrong_passwords_are_recorded() {
 
 #[test]
 fn without_a_password_names_of_websites_get_no_keys() {
-    let (_node, address) = start_with_key(("--protected-mode", "no"));
+    for mode in ["yes", "no"] {
+        let (_node, address) = start_with_key(("--protected-mode", mode));
+        check_host_names(address);
+    }
+}
+
+fn check_host_names(address: SocketAddr) {
     // The second one logs in as `default`, which takes any password.
     for headers in ["Host: site.example:9121", "Host: site.example\r\nAuthorization: Basic Ong="] {
         assert_eq!(get(address, "/data/details", headers).status, 403);

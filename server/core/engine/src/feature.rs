@@ -110,7 +110,11 @@ pub trait Feature: Any + Send + Sync {
 
     fn info(&self, put: &mut dyn FnMut(&str, &dyn Display));
 
+    /// Metrics that anyone may be allowed to read. No label names a key or a prefix.
     fn metrics(&self, engine: &Engine, out: &mut Exposition);
+
+    /// Metrics whose labels name prefixes, for users who may read all keys.
+    fn prefix_metrics(&self, engine: &Engine, out: &mut Exposition) {}
 
     /// Why the node should get no traffic yet: a name for programs, and a sentence for people.
     fn unready(&self) -> Option<(&'static str, &'static str)> {

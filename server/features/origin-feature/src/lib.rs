@@ -166,6 +166,10 @@ impl Feature for ReadThrough {
         monitoring::metrics(engine, out);
     }
 
+    fn prefix_metrics(&self, engine: &Engine, out: &mut Exposition) {
+        monitoring::rule_metrics(engine, out);
+    }
+
     fn delays_stop(&self) -> bool {
         self.origins.all().iter().filter_map(|origin| origin.capture()).any(|it| it.needs_overlap && it.is_reading())
     }

@@ -33,6 +33,11 @@ pub fn metrics(engine: &Engine, out: &mut Exposition) {
     write_family("larder_origin", "origin", &of_origins, out);
     let captures: Vec<_> = origins.iter().filter_map(|it| Some((it.name.as_str(), it.capture()?.status()))).collect();
     write_captures(&captures, out);
+}
+
+/// The requests to origins by the prefix of their rule.
+pub fn rule_metrics(engine: &Engine, out: &mut Exposition) {
+    let file = engine.origins();
     let mut of_rules: Vec<(String, OriginStats)> = Vec::new();
     for rule in engine.rules.all().iter() {
         if let Some(stats) = OriginStats::of_sources(&file.sources_of_rule(&rule.prefix)) {

@@ -80,12 +80,8 @@ pub fn check(
     is_for_programs: bool,
 ) -> Result<KeyNames, AccessRefusal> {
     let host = host_name(headers);
-    let is_protected = engine.admission().is_protected;
-    if is_protected && !peer.is_local() {
+    if engine.admission().is_protected && !peer.is_local() {
         return Err(AccessRefusal::Protected);
-    }
-    if is_protected && !is_own_host(&host) {
-        return Err(AccessRefusal::ForeignHost);
     }
     let names = user_of(engine, (peer, local), headers).and_then(|user| {
         let names = permitted_names(engine, &user, is_for_programs)?;
@@ -195,7 +191,7 @@ mod tests {
         let client = TestClient::new();
         let [here, there] = ["127.0.0.1:1", "10.0.0.1:1"].map(|at| Endpoint::Tcp(at.parse().unwrap()));
         settings::apply(&client.node);
-        let of = |peer, host| check(&client.node, (peer, &here), &headers(&[("host", host)]), true).map(drop);
+        let of = |peer, host| check(&client.node, (peer, &here), &headers(&[("host", host)]), false).map(drop);
         for host in ["localhost:9121", "127.0.0.1", "[::1]:9121", "::1", "LOCALHOST", "node.localhost:1"] {
             assert_eq!(of(&here, host), Ok(()), "{host}");
         }
