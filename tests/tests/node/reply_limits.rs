@@ -1,7 +1,8 @@
 //! Limits act while a reply is built, so a small request cannot make the node allocate much.
 
 use larder_tests::load::peak_bytes;
-use larder_tests::{Node, TestClient, wait_until};
+use larder_tests::memcached::MemcachedClient;
+use larder_tests::{Node, TestClient, free_address, wait_until};
 
 /// Far less than the replies below, which have hundreds of megabytes.
 const GROWTH_MAX: u64 = 40 << 20;
@@ -156,6 +157,52 @@ fn a_pipeline_that_is_not_read_stops_at_the_limit_of_all_clients() {
     client.send_raw("HGET h:big f\r\n".repeat(300));
     wait_until("it is closed", || node.info_number("evicted_clients") == 1);
     assert!(peak(&node) - before < GROWTH_MAX);
+}
+
+#[test]
+fn unread_replies_share_their_long_strings() {
+    let memcached = free_address();
+    let mut node = Node::start_with(&[("--memcached-port", &memcached.port().to_string())]);
+    node.check("CACHE.RULE SET ruled: lease on lease-time 1h stale-while-revalidate 1h", "OK");
+    let value = "x".repeat(500_000);
+    for key in ["plain", "ruled:fresh", "ruled:stale"] {
+        node.call_words(&["SET", key, value.as_str(), "EX", "1000"]);
+    }
+    node.check("CACHE.CLEAR ruled:stale SOFT", "OK");
+    // Others get the stale value while this connection has the lease.
+    node.check("GET ruled:stale", "nil");
+    node.check("RPUSH keys plain", "1");
+    let before = peak(&node);
+    let check_growth = |node: &mut Node, line: &str| {
+        wait_until("all have run", || node.int("EXISTS done") == 1);
+        node.check("DEL done", "1");
+        assert!(peak(node) - before < GROWTH_MAX, "{line}");
+    };
+    let reads = [
+        "GET plain",
+        "GET ruled:fresh",
+        "GET ruled:stale",
+        "MGET plain ruled:fresh",
+        "GETEX ruled:fresh",
+        "SET plain other NX GET",
+        "CACHE.FAIL ruled:fresh 1 GET",
+        "CACHE.GET ruled:fresh",
+        "SORT_RO keys BY nosort GET *",
+    ];
+    for line in reads {
+        let mut client = node.connect();
+        client.send_raw(format!("{line}\r\n").repeat(120) + "SET done 1\r\n");
+        check_growth(&mut node, line);
+        client.expect_matches("*xxxxx*");
+    }
+    for line in ["get plain", "gets ruled:fresh", "get ruled:stale", "gat 1000 plain", "mg plain v"] {
+        let mut client = MemcachedClient::connect(memcached);
+        client.send((format!("{line}\r\n").repeat(120) + "set done 0 0 1\r\n1\r\n").as_bytes());
+        check_growth(&mut node, line);
+    }
+    let reply = MemcachedClient::connect(memcached).call(b"get ruled:fresh plain\r\n");
+    let expected = format!("VALUE ruled:fresh 0 500000\r\n{value}\r\nVALUE plain 0 500000\r\n{value}\r\nEND\r\n");
+    assert!(reply == expected.as_bytes(), "the reply has {} bytes", reply.len());
 }
 
 #[test]

@@ -97,7 +97,7 @@ fn get_fast_path(call: &FastCall<'_>, reply: &mut Reply) -> bool {
 #[inline(never)]
 fn reply_from_view(view: StringView<'_>, call: &FastCall<'_>, reply: &mut Reply) {
     match view.value() {
-        Some(value) => reply.value_or_long(value, view.long()),
+        Some(value) => reply.value(value, view.long()),
         None => {
             key_events::emit(call.engine, EventClass::KeyMiss, "keymiss", call.db, call.key.bytes);
             reply.null();
@@ -216,7 +216,7 @@ struct ExistingKey {
 fn reply_value(cx: &mut Ctx<'_>, key: Key<'_>) -> Result<Option<ExistingKey>, ErrorReply> {
     match read(&mut cx.store, key)? {
         Some(entry) => {
-            cx.reply.value_or_long(entry.value(), entry.long());
+            cx.reply.string(entry);
             Ok(Some(ExistingKey { expiry: entry.expiry() }))
         }
         None => {

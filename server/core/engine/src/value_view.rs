@@ -27,7 +27,7 @@ impl ValueView for WholeString {
 
     #[inline]
     fn reply_entry(&self, reply: &mut Reply, entry: CacheEntry<'_>) {
-        reply.value(entry.value());
+        reply.string(entry);
     }
 
     fn reply_loaded(&self, reply: &mut Reply, bytes: &[u8]) {

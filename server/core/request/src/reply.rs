@@ -5,7 +5,7 @@ mod long_strings;
 
 use super::error_reply::ErrorReply;
 use larder_base::number::{Digits, push_f64, push_integer};
-use larder_store::{CompressedValue, LongString, Pieces, ValueRef};
+use larder_store::{CacheEntry, CompressedValue, LongString, Pieces, ValueRef};
 use larder_types::element::Element;
 use limit::ReplyLimit;
 use long_strings::LongStrings;
@@ -14,6 +14,9 @@ use std::ops::Range;
 
 /// The most bytes of a number with its type, or of the header and the line end around a string.
 const FRAME_MAX: usize = 32;
+
+/// The length from which a string outside the store is shared instead of copied.
+const SHARED_MIN: usize = 64 * 1024;
 
 /// The room for a number that a caller formats.
 const WRITTEN_MAX: usize = 128;
@@ -148,9 +151,24 @@ impl Reply {
         self.bulk(Digits::new().format(n).as_bytes());
     }
 
-    /// A string value as the store returns it.
+    /// The string of an entry.
     #[inline]
-    pub fn value(&mut self, value: ValueRef<'_>) {
+    pub fn string(&mut self, entry: CacheEntry<'_>) {
+        self.value(entry.value(), entry.long());
+    }
+
+    /// A string that the node keeps outside the store.
+    pub fn shared_string(&mut self, string: &LongString) {
+        self.value(ValueRef::Bytes(string), (string.len() >= SHARED_MIN).then(|| string.clone()));
+    }
+
+    /// A string value, with its buffer if it is long. If the connection supports it, the output refers to that buffer
+    /// instead of copying it, so unread replies take no memory for their values.
+    #[inline]
+    pub fn value(&mut self, value: ValueRef<'_>, long: Option<LongString>) {
+        if let Some(string) = long.filter(|_| self.takes_long) {
+            return self.push_long(string);
+        }
         match value {
             ValueRef::Bytes(bytes) => self.bulk(bytes),
             ValueRef::Int(n) => self.bulk_int(n),
@@ -160,25 +178,21 @@ impl Reply {
         }
     }
 
-    /// A bulk string of a value behind other parts, and with a line end of its own.
-    pub fn line_and_value(&mut self, line: &[&[u8]], value: ValueRef<'_>) {
+    /// Like [`Reply::value`], as one bulk string with other parts before the value and a line end behind it.
+    pub fn line_and_value(&mut self, line: &[&[u8]], value: ValueRef<'_>, long: Option<LongString>) {
+        let long = long.filter(|_| self.takes_long);
         let len = line.iter().map(|part| part.len()).sum::<usize>() + value.len() + 2;
-        if !self.make_room(FRAME_MAX + len) {
+        let shared = long.as_ref().map_or(0, |string| string.len());
+        if !self.make_room(FRAME_MAX + len - shared) {
             return;
         }
         self.head(b'$', len);
         line.iter().for_each(|part| self.out.extend_from_slice(part));
-        value.append_to(&mut self.out);
-        self.out.extend_from_slice(b"\r\n\r\n");
-    }
-
-    /// Like [`Reply::value`]. If `long` is given and the connection supports it, the output refers to the string
-    /// instead of copying it.
-    pub fn value_or_long(&mut self, value: ValueRef<'_>, long: Option<LongString>) {
-        match long.filter(|_| self.takes_long) {
-            Some(string) => self.push_long(string),
-            None => self.value(value),
+        match long {
+            Some(string) => self.refer_to(string),
+            None => value.append_to(&mut self.out),
         }
+        self.out.extend_from_slice(b"\r\n\r\n");
     }
 
     /// An element of a collection.
@@ -442,6 +456,6 @@ mod tests {
 
     #[test]
     fn stored_integers_are_sent_as_strings() {
-        assert_eq!(written(3, |reply| reply.value(ValueRef::Int(-12))), "$3\r\n-12\r\n");
+        assert_eq!(written(3, |reply| reply.value(ValueRef::Int(-12), None)), "$3\r\n-12\r\n");
     }
 }

@@ -39,7 +39,7 @@ pub fn copy_for_node(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     };
     cx.reply.array(2);
     cx.reply.int(left.min(i64::MAX as u64) as i64);
-    cx.reply.value(entry.value());
+    cx.reply.string(entry);
     if cx.engine.rules.has_any() {
         count_read(cx, key, meta);
     }

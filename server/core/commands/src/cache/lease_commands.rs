@@ -217,7 +217,7 @@ fn reply_status(reply: &mut Reply, status: Status, entry: Option<CacheEntry<'_>>
     reply.text(status.name());
     reply.text("value");
     match entry {
-        Some(entry) => reply.value(entry.value()),
+        Some(entry) => reply.string(entry),
         None => reply.null(),
     }
     reply.text("version");
@@ -281,7 +281,7 @@ fn fail(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         freshness::stale_for_ms(cx, key, &rule.policy).is_none() || read::has_stale_if_error(cx, key, &rule);
     let entry = cx.store.entry(key).or_else(|| cx.store.stale_entry(key)).filter(|_| is_served);
     match entry.filter(|entry| entry.object().is_none()) {
-        Some(entry) => cx.reply.value(entry.value()),
+        Some(entry) => cx.reply.string(entry),
         None => cx.reply.null(),
     }
     REPLIED

@@ -5,7 +5,7 @@ use super::*;
 use crate::string;
 use larder_operations::key_events;
 use larder_request::words::RequestWords;
-use larder_store::{MissReader, ValueRef};
+use larder_store::{LongString, MissReader, ValueRef};
 
 pub const GET: Command = Command {
     name: "MEMCACHED.GET",
@@ -39,7 +39,10 @@ fn get_fast_path(call: &FastCall<'_>, reply: &mut Reply) -> bool {
     }
     let Some(view) = engine.store.view(db, (key, hint), context, |_| true) else { return false };
     match view.value() {
-        Some(value) => push_value(reply, key, value, view.memcached_flags(&engine.store, db, key.place), None),
+        Some(value) => {
+            let flags = view.memcached_flags(&engine.store, db, key.place);
+            push_value(reply, key, value, view.long(), flags, None);
+        }
         None => {
             drop(view);
             key_events::emit(engine, EventClass::KeyMiss, "keymiss", db, key.bytes);
@@ -135,9 +138,11 @@ fn get_by_rule(cx: &mut Ctx<'_>, key: Key<'_>, with_cas: bool) -> Outcome {
     }
     let header = reply.iter().position(|&byte| byte == b'\n').map_or(reply.len(), |end| end + 1);
     let value = (!reply.starts_with(b"$-1")).then(|| reply[header..reply.len() - 2].to_vec());
-    cx.reply.out.truncate(start);
-    match value {
-        Some(value) => reply_with(cx, key, ValueRef::Bytes(&value), with_cas),
+    // A long value is not among those bytes.
+    let long = cx.reply.last_long_from(start).cloned();
+    cx.reply.truncate(start);
+    match long.as_deref().or(value.as_deref()) {
+        Some(value) => reply_with(cx, key, ValueRef::Bytes(value), long.clone(), with_cas),
         None => cx.reply.bulk(b""),
     }
     REPLIED
@@ -148,19 +153,19 @@ fn reply_value(cx: &mut Ctx<'_>, key: Key<'_>, with_cas: bool) {
     let cas = with_cas.then(|| cas_of(cx, key));
     let flags = cx.store.memcached_meta(key).flags;
     match cx.store.entry(key) {
-        Some(entry) => push_value(cx.reply, key, entry.value(), flags, cas),
+        Some(entry) => push_value(cx.reply, key, entry.value(), entry.long(), flags, cas),
         None => cx.reply.bulk(b""),
     }
 }
 
 /// Replies with a value that the rule of an existing key has chosen.
-fn reply_with(cx: &mut Ctx<'_>, key: Key<'_>, value: ValueRef<'_>, with_cas: bool) {
+fn reply_with(cx: &mut Ctx<'_>, key: Key<'_>, value: ValueRef<'_>, long: Option<LongString>, with_cas: bool) {
     let cas = with_cas.then(|| cas_of(cx, key));
     let flags = match cx.store.memcached_meta(key).flags {
         0 => marker_flags(cx, key, value).unwrap_or(0),
         flags => flags,
     };
-    push_value(cx.reply, key, value, flags, cas);
+    push_value(cx.reply, key, value, long, flags, cas);
 }
 
 /// The flags of a marker that no memcached client has stored, such as the answer of a guard.
@@ -173,14 +178,21 @@ fn marker_flags(cx: &Ctx<'_>, key: Key<'_>, value: ValueRef<'_>) -> Option<u32> 
 }
 
 /// The item of a `get`: its key, flags, length and CAS value, and the value.
-fn push_value(reply: &mut Reply, key: Key<'_>, value: ValueRef<'_>, flags: u32, cas: Option<u64>) {
+fn push_value(
+    reply: &mut Reply,
+    key: Key<'_>,
+    value: ValueRef<'_>,
+    long: Option<LongString>,
+    flags: u32,
+    cas: Option<u64>,
+) {
     let (mut first, mut second, mut third) = (Digits::new(), Digits::new(), Digits::new());
     let (flags, len) = (first.format(u64::from(flags)), second.format(value.len() as u64));
     let (space, cas) = cas.map_or(("", ""), |cas| (" ", third.format(cas)));
     let line = ["VALUE ", "", " ", flags, " ", len, space, cas, "\r\n"].map(str::as_bytes);
     let [command, _, rest @ ..] = line;
     let [a, b, c, d, e, f, g] = rest;
-    reply.line_and_value(&[command, key.bytes, a, b, c, d, e, f, g], value);
+    reply.line_and_value(&[command, key.bytes, a, b, c, d, e, f, g], value, long);
 }
 
 /// What `mg` finds.
@@ -265,7 +277,8 @@ fn meta_get(cx: &mut Ctx<'_>, key: Key<'_>, words: Vec<&[u8]>) -> Outcome {
     let entry = cx.store.entry(key).or_else(|| cx.store.stale_entry(key));
     let value = entry.map_or(ValueRef::Bytes(b""), |entry| entry.value());
     if flags.has(b'v') {
-        cx.reply.line_and_value(&[b"VA ", Digits::new().format(value.len() as u64).as_bytes(), &line], value);
+        let long = entry.and_then(|entry| entry.long());
+        cx.reply.line_and_value(&[b"VA ", Digits::new().format(value.len() as u64).as_bytes(), &line], value, long);
     } else {
         cx.reply.bulk(&[b"HD", &line[..]].concat());
     }

@@ -469,7 +469,11 @@ fn meta_incr(cx: &mut Ctx<'_>, key: Key<'_>, words: Vec<&[u8]>) -> Outcome {
         (true, _) => cx.reply.bulk(b""),
         (_, true) => {
             let len = value.len() as u64;
-            cx.reply.line_and_value(&[b"VA ", Digits::new().format(len).as_bytes(), &line], ValueRef::Bytes(value));
+            cx.reply.line_and_value(
+                &[b"VA ", Digits::new().format(len).as_bytes(), &line],
+                ValueRef::Bytes(value),
+                None,
+            );
         }
         (_, false) => cx.reply.bulk(&[b"HD", &line[..]].concat()),
     }

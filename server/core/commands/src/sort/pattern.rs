@@ -2,7 +2,7 @@
 
 use larder_engine::Engine;
 use larder_request::reply::Reply;
-use larder_store::{CacheEntry, LockedKeys, ValueRef};
+use larder_store::{CacheEntry, LockedKeys};
 use larder_types::element::Element;
 use larder_types::hash::Hash;
 use larder_wire::slot;
@@ -67,32 +67,28 @@ impl<'a> SortPattern<'a> {
             Some(field) => {
                 entry.collection::<Hash>().ok()?.get(field, now).map(|entry| PatternValue::Element(entry.value))
             }
-            None => string(entry).map(PatternValue::Value),
+            None => entry.object().is_none().then_some(PatternValue::String(entry)),
         }
     }
 }
 
-fn string(entry: CacheEntry<'_>) -> Option<ValueRef<'_>> {
-    if entry.object().is_some() { None } else { Some(entry.value()) }
-}
-
 /// The value that a pattern refers to.
 pub(super) enum PatternValue<'a> {
-    Value(ValueRef<'a>),
+    String(CacheEntry<'a>),
     Element(Element<'a>),
 }
 
 impl PatternValue<'_> {
     pub(super) fn reply(self, reply: &mut Reply) {
         match self {
-            PatternValue::Value(value) => reply.value(value),
+            PatternValue::String(entry) => reply.string(entry),
             PatternValue::Element(element) => reply.element(element),
         }
     }
 
     pub(super) fn append_to(self, text: &mut Vec<u8>) {
         match self {
-            PatternValue::Value(value) => value.append_to(text),
+            PatternValue::String(entry) => entry.value().append_to(text),
             PatternValue::Element(element) => {
                 text.extend_from_slice(element.text(&mut larder_base::number::Digits::new()))
             }

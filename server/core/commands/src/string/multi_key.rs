@@ -38,7 +38,7 @@ fn reply_one_of_many(cx: &mut Ctx<'_>, key: Key<'_>) {
     match read(&mut cx.store, key) {
         Ok(Some(entry)) => {
             let keep = entry.cache_meta();
-            cx.reply.value(entry.value());
+            cx.reply.string(entry);
             cache::count_read(cx, key, keep);
         }
         Ok(None) => {

@@ -176,7 +176,7 @@ fn read_old_value(
     let old = entry.map(|entry| ExistingKey { expiry: entry.expiry() });
     let is_allowed = options.allow(entry)?;
     match entry {
-        Some(entry) if options.get => cx.reply.value(entry.value()),
+        Some(entry) if options.get => cx.reply.string(entry),
         None if options.get => {
             cx.event_miss(key);
             cx.reply.null();

@@ -6,6 +6,7 @@
 
 use super::{CopyFetch, HotReads};
 use larder_base::hash::ProcessHasher;
+use larder_store::LongString;
 use larder_store::hash::KeyPlace;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
@@ -33,8 +34,8 @@ const PARTITIONS: usize = 64;
 pub enum HotRead {
     /// By the primary.
     Forward,
-    /// With this encoded reply.
-    Copy(Arc<[u8]>),
+    /// With this value.
+    Copy(LongString),
     /// With the result of a fetch.
     Await(Arc<CopyFetch>),
 }
@@ -84,7 +85,7 @@ struct HotKey {
 
 /// The value of a key.
 struct ValueCopy {
-    reply: Arc<[u8]>,
+    value: LongString,
     /// A moment before the primary has read it.
     read_us: u64,
     /// When it expires or becomes stale.
@@ -123,10 +124,10 @@ impl HotReads {
                 // Another thread may have looked at the clock later.
                 let is_half_over = now_us.saturating_sub(copy.read_us) >= age_max.as_micros() as u64 / 2;
                 let fetches = is_half_over && under_way.is_none() && now_us >= hot.refused_until_us;
-                let reply = copy.reply.clone();
+                let value = copy.value.clone();
                 hot.reads += 1;
                 hot.unreported += 1;
-                (HotRead::Copy(reply), fetches.then(|| hot.begin_fetch(self, key, now_us)))
+                (HotRead::Copy(value), fetches.then(|| hot.begin_fetch(self, key, now_us)))
             }
             (None, Some(fetch)) => (HotRead::Await(fetch.clone()), None),
             (None, None) if is_hot && now_us >= hot.refused_until_us => {
@@ -137,9 +138,9 @@ impl HotReads {
         }
     }
 
-    /// Stores the result of a fetch: the encoded value, and for how many milliseconds it is fresh. `None` if there is nothing
+    /// Stores the result of a fetch: the value, and for how many milliseconds it is fresh. `None` if there is nothing
     /// to copy.
-    pub(super) fn store(&self, fetch: &CopyFetch, found: Option<(Arc<[u8]>, u64)>) {
+    pub(super) fn store(&self, fetch: &CopyFetch, found: Option<(LongString, u64)>) {
         let mut keys = self.copies.partition(fetch.slot).lock();
         let Some(hot) = keys.get_mut(&fetch.db).and_then(|keys| keys.get_mut(&fetch.key)) else { return };
         if hot.fetch.as_ref().is_some_and(|current| std::ptr::eq(&**current, fetch)) {
@@ -151,9 +152,9 @@ impl HotReads {
         }
         self.copies.drop_copy(hot);
         match found {
-            Some((reply, fresh_ms)) if self.copies.reserve_bytes(reply.len() as u64) => {
+            Some((value, fresh_ms)) if self.copies.reserve_bytes(value.len() as u64) => {
                 let fresh_until_us = fetch.sent_us.saturating_add(fresh_ms.saturating_mul(1000));
-                hot.copy = Some(ValueCopy { reply, read_us: fetch.sent_us, fresh_until_us });
+                hot.copy = Some(ValueCopy { value, read_us: fetch.sent_us, fresh_until_us });
             }
             Some(_) => {}
             None => hot.refused_until_us = self.now_us() + REFUSED_US,
@@ -239,7 +240,7 @@ impl CopyTable {
 
     fn drop_copy(&self, hot: &mut HotKey) {
         if let Some(copy) = hot.copy.take() {
-            self.bytes.fetch_sub(copy.reply.len() as u64, Relaxed);
+            self.bytes.fetch_sub(copy.value.len() as u64, Relaxed);
         }
     }
 }

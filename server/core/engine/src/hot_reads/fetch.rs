@@ -3,6 +3,7 @@
 use super::HotReads;
 use crate::peer_reply::{NodeRequest, PeerResult, ReplyHandle};
 use larder_replication::command_encoding::push_command;
+use larder_store::LongString;
 use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
 
@@ -58,10 +59,11 @@ impl CopyFetch {
 
 impl NodeRequest for CopyFetch {
     fn complete(&self, result: PeerResult) {
-        let found = if let PeerResult::Reply(reply) = &result { parse(reply) } else { None };
-        let for_reads = match (&found, result) {
-            (Some((value, _)), _) => PeerResult::Reply(value.to_vec()),
-            (None, PeerResult::NotRun(reason)) => PeerResult::NotRun(reason),
+        let parsed = if let PeerResult::Reply(reply) = &result { parse(reply) } else { None };
+        let found = parsed.and_then(|(encoded, fresh_ms)| Some((decode(encoded)?, fresh_ms)));
+        let for_reads = match (parsed, &result) {
+            (Some((encoded, _)), _) => PeerResult::Reply(encoded.to_vec()),
+            (None, PeerResult::NotRun(reason)) => PeerResult::NotRun(reason.clone()),
             (None, _) => PeerResult::NotRun(Vec::new()),
         };
         if let Some(hot_reads) = self.hot_reads.upgrade() {
@@ -75,10 +77,16 @@ impl NodeRequest for CopyFetch {
 }
 
 /// Splits the reply to `CLUSTER COPY` into the encoded value and the milliseconds for which it is fresh.
-fn parse(reply: &[u8]) -> Option<(Arc<[u8]>, u64)> {
+fn parse(reply: &[u8]) -> Option<(&[u8], u64)> {
     let rest = reply.strip_prefix(b"*2\r\n:")?;
     let end = rest.iter().position(|byte| *byte == b'\r')?;
     let fresh_ms = std::str::from_utf8(&rest[..end]).ok()?.parse().ok()?;
     let value = rest.get(end + 2..).filter(|value| value.starts_with(b"$") && !value.starts_with(b"$-"))?;
-    Some((value.into(), fresh_ms))
+    Some((value, fresh_ms))
+}
+
+/// The content of a bulk string.
+fn decode(encoded: &[u8]) -> Option<LongString> {
+    let start = encoded.iter().position(|byte| *byte == b'\n')? + 1;
+    Some(encoded[start..].strip_suffix(b"\r\n")?.to_vec().into())
 }

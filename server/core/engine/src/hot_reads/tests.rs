@@ -55,7 +55,7 @@ fn found(value: &str, fresh_ms: u64) -> PeerResult {
 }
 
 fn text(copy: &[u8]) -> String {
-    String::from_utf8_lossy(copy).split("\r\n").nth(1).unwrap_or_default().to_owned()
+    String::from_utf8_lossy(copy).into_owned()
 }
 
 /// Reads the key until it is hot, and returns the fetch.

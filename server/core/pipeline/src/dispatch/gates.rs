@@ -238,7 +238,7 @@ impl Call<'_> {
                 CommandRoute::Wait(wait) => return Ok(Ok(Done::Wait(wait))),
                 CommandRoute::Copy(copy) => {
                     self.show_to_monitors(info, session);
-                    reply.out.extend_from_slice(&copy);
+                    reply.shared_string(&copy);
                     return Ok(REPLIED);
                 }
                 CommandRoute::WatchLost => {

@@ -23,6 +23,7 @@ use larder_operations::transactions::reset;
 use larder_request::error_reply::ErrorReply;
 use larder_request::reply::Reply;
 use larder_request::words::OwnedWords;
+use larder_store::LongString;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -39,7 +40,7 @@ pub enum CommandRoute {
     Wait(Wait),
     Remote(RemoteCommand),
     /// Reply with this copy of a hot key.
-    Copy(Arc<[u8]>),
+    Copy(LongString),
     /// Nowhere: it is an `EXEC` or a further `WATCH`, and a watched key has got another primary.
     WatchLost,
     /// On this replica if it has a fresh value, and otherwise on its primary.

@@ -20,7 +20,7 @@ impl ReplyLimit {
 }
 
 impl Reply {
-    /// Like [`Reply::start_reply`], for a reply that may copy at most this many bytes.
+    /// Like [`Reply::start_reply`], for a reply that may have at most this many bytes.
     #[inline]
     pub fn start_limited_reply(&mut self, bytes_max: u64) -> usize {
         self.limit.bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX).max(LIMIT_MIN);
@@ -40,6 +40,20 @@ impl Reply {
     /// Drops a part that was built elsewhere, and has turned out longer than [`Reply::bytes_left`].
     pub fn cut(&mut self) {
         self.limit.dropped = self.limit.dropped.saturating_add(self.bytes_left()).saturating_add(1);
+    }
+
+    /// Counts bytes that the reply refers to instead of copying them. Returns false if they must be dropped.
+    pub(super) fn count_shared(&mut self, bytes: usize) -> bool {
+        if self.limit.bytes_max == usize::MAX {
+            return true;
+        }
+        let fits = !self.is_cut() && bytes <= self.bytes_left();
+        if fits {
+            self.limit.bytes_max -= bytes;
+        } else {
+            self.limit.dropped = self.limit.dropped.saturating_add(bytes);
+        }
+        fits
     }
 
     /// Lifts the limit. Returns whether the reply is complete.

@@ -1,6 +1,6 @@
 //! Long strings in the output. They are sent from the value's own buffer and not copied.
 
-use super::Reply;
+use super::{FRAME_MAX, Reply};
 use larder_store::LongString;
 use std::collections::VecDeque;
 
@@ -56,10 +56,26 @@ impl Reply {
 
     /// Adds a long string as a bulk string.
     pub(super) fn push_long(&mut self, string: LongString) {
-        self.long_head(b'$', string.len());
-        self.long.bytes += string.len();
-        self.long.strings.push_back((self.out.len(), string));
-        self.out.extend_from_slice(b"\r\n");
+        if self.make_room(FRAME_MAX) {
+            self.long_head(b'$', string.len());
+            self.refer_to(string);
+            self.out.extend_from_slice(b"\r\n");
+        }
+    }
+
+    /// Puts a long string at the end of the output. The caller adds a line end.
+    ///
+    /// The first one of a reply is exempt from the reply's limit, as it cannot exceed the data that the request names.
+    pub(super) fn refer_to(&mut self, string: LongString) {
+        if self.last_long_from(self.start).is_none() || self.count_shared(string.len()) {
+            self.long.bytes += string.len();
+            self.long.strings.push_back((self.out.len(), string));
+        }
+    }
+
+    /// The last long string from offset `start` on.
+    pub fn last_long_from(&self, start: usize) -> Option<&LongString> {
+        self.long.strings.back().filter(|(at, _)| *at >= start).map(|(_, string)| string)
     }
 
     /// Adjusts the offsets of long strings after the bytes from `from` on have moved.
