@@ -412,6 +412,26 @@ fn changed_rules_survive_a_restart() {
 }
 
 #[test]
+fn flags_add_to_the_rules_of_the_file() {
+    let home = Launch::new().file("node.conf", "rule jobs: evict off\nrule hot: lease on\n");
+    let config = "node.conf --rule hot: lease-wait 1s";
+    let args = format!("{config} --port {} --dir .", home.port());
+    let folder = home.folder().to_owned();
+    // It owns the folder.
+    let mut first = home.args(&args).node();
+    let rules = r#"["hot:", ["lease", "on", "lease-wait", "1s"], "jobs:", ["evict", "off"]]"#;
+    first.check("CACHE.RULE LIST", rules);
+    // A change after a rewrite counts against the new file.
+    first.check_all(&["CACHE.RULE SET new: warm off", "CONFIG REWRITE"], "OK");
+    first.check("CACHE.RULE DEL new:", "1");
+    first.terminate();
+    first.wait_for_exit();
+    let launch = Launch::new();
+    let args = format!("{}/{config} --port {} --dir {}", folder.display(), launch.port(), folder.display());
+    launch.args(&args).node().check("CACHE.RULE LIST", rules);
+}
+
+#[test]
 fn markers_survive_restarts_and_rewrites() {
     for (config, text) in [
         ("node.conf", "rule a: absent-marker rails negative-ttl 1s\n"),

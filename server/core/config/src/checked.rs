@@ -84,8 +84,8 @@ pub fn check(raw: &RawConfig, machine: &HostResources) -> (SettingValues, Vec<Co
         for entry in raw.of(id) {
             let is_same_source = rank == Some(entry.source.precedence());
             let added = match earlier_rule(entry, current) {
-                Some(rule) if is_same_source => merge_rule(rule, entry),
-                _ => check_entry(entry, current, machine)
+                Some(rule) => merge_rule(rule, entry),
+                None => check_entry(entry, current, machine)
                     .and_then(|value| add_entry(entry, value, is_same_source, current, &mut names)),
             };
             errors.extend(added.err().filter(|_| !INVALID_IS_SKIPPED.contains(&id.row().name)));
@@ -241,12 +241,13 @@ fn add_entry(
             all.extend(more);
         }
         (SettingValue::Users(all), SettingValue::Users(more)) if is_same_source && !more.is_empty() => all.extend(more),
-        (SettingValue::Rules(all), SettingValue::Rules(more)) if is_same_source && !more.is_empty() => all.extend(more),
         (SettingValue::SitePeers(all), SettingValue::SitePeers(more)) if is_same_source && !more.is_empty() => {
             all.extend(more);
         }
         // These accumulate over all sources, since a flag must not enable what a file has disabled.
         (SettingValue::Renames(all), SettingValue::Renames(more)) => all.extend(more),
+        // So do rules, since a flag for one prefix must not drop `evict off` for another. An empty one resets them.
+        (SettingValue::Rules(all), SettingValue::Rules(more)) if !more.is_empty() => all.extend(more),
         (current, value) => *current = value,
     }
     Ok(())
@@ -300,15 +301,7 @@ pub fn notices(raw: &RawConfig, values: &SettingValues, machine: &HostResources)
         .chain(unlikely_memory_limit(raw, values, machine))
         .chain(missing_databases(raw, values))
         .chain(rules_without_keys(raw, values))
-        .chain(replaced_rules(raw))
         .collect()
-}
-
-/// A notice if rules of one source hide those of another. Only rules of the same source add up.
-fn replaced_rules(raw: &RawConfig) -> Option<String> {
-    let winner = raw.source_of(known("rule"))?;
-    let hidden = raw.of(known("rule")).find(|entry| entry.source.precedence() < winner.precedence())?;
-    Some(format!("{winner} replaces all rules from {}; to keep both, write them in one place", hidden.source))
 }
 
 /// A notice for each invalid value that [`check`] skips.

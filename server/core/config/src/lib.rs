@@ -462,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_for_one_prefix_merge_within_a_source() {
+    fn rules_of_all_sources_merge_by_prefix() {
         let lines = |node: NodeConfig| node.config.rule.iter().map(RuleLine::line).collect::<Vec<_>>();
         let merged = lines(run(&["--rule", "a: lease on lease-wait 2s ttl-jitter 20%", "--rule", "b: lease on"], &[]));
         let parts = ["a: lease on ttl-jitter 10%", "b: lease on", "a: lease-wait 2s", "a: ttl-jitter 20%"];
@@ -470,9 +470,10 @@ mod tests {
         let conf = TempFile::new("merged.conf", &parts.map(|part| format!("rule {part}\n")).concat());
         assert_eq!(lines(run(&[conf.path()], &[])), merged);
         assert!(run(&[conf.path()], &[]).notices.is_empty());
-        let overridden = run(&[conf.path(), "--rule", "a: ttl-jitter 5%"], &[]);
-        assert!(overridden.notices[0].starts_with("--rule replaces all rules from "), "{:?}", overridden.notices);
-        assert_eq!(lines(overridden), ["a: ttl-jitter 5%"]);
+        let both = run(&[conf.path(), "--rule", "a: ttl-jitter 5%", "--rule", "c: evict off"], &[]);
+        let expected = ["a: lease on lease-wait 2s ttl-jitter 5%", "b: lease on", "c: evict off"];
+        assert_eq!(lines(both), lines(run(&expected.map(|rule| ["--rule", rule]).concat(), &[])));
+        assert_eq!(lines(run(&[conf.path(), "--rule", "", "--rule", "c: evict off"], &[])), ["c: evict off"]);
         assert!(refused(&["--rule", "a: lease on", "--rule", "a: leas off"]).contains("no field 'leas'"));
     }
 

@@ -1,11 +1,11 @@
 //! The settings of a running node: `CONFIG GET`, `CONFIG SET` and `CONFIG REWRITE`.
 
-use super::checked::{Config, SettingValues};
+use super::checked::{self, Config, SettingValues};
 use super::choices::Access;
 use super::kind::SettingKind;
 use super::machine::HostResources;
 use super::policies::Policies;
-use super::raw::{ConfigError, RawConfig, SettingSource};
+use super::raw::{ConfigError, RawConfig, RawSetting, SettingSource};
 use super::rewrite::{self, ConfigRewriteError};
 use super::system_values;
 use super::table::{self, ChangePolicy, Effect, LiveConfig, SettingId};
@@ -218,10 +218,23 @@ impl LiveSettings {
         self.write().set(id, SettingValue::Users(users));
     }
 
-    /// Whether the next start takes its rules from the configuration file, and not from a flag or a variable.
-    pub fn takes_rules_from_file(&self) -> bool {
+    /// The rules of the next start if the configuration file has the present ones. Flags and variables apply on top of them.
+    pub fn rules_after_rewrite(&self) -> Vec<RuleLine> {
         let id = table::find("rule").expect("the table has this row");
-        matches!(self.raw.source_of(id), None | Some(SettingSource::File { .. }))
+        let rules = self.config().rule;
+        let later: Vec<&RawSetting> =
+            self.raw.of(id).filter(|entry| !matches!(entry.source, SettingSource::File { .. })).collect();
+        let Some(first) = later.first() else { return rules };
+        let mut raw = RawConfig::default();
+        for rule in rules {
+            let mut args = vec![rule.prefix];
+            for (name, value) in rule.policy.written_fields() {
+                args.extend([name.to_owned(), value]);
+            }
+            raw.entries.push(RawSetting { id, args, source: first.source.clone() });
+        }
+        raw.entries.extend(later.iter().copied().cloned());
+        Config::new(checked::check(&raw, &self.machine).0).rule
     }
 
     /// Records the absolute path of the working directory.

@@ -42,10 +42,8 @@ pub fn restore(engine: &Engine, path: &Path) {
 
 /// Notes that the configuration file contains the present rules.
 pub fn note_config_written(engine: &Engine) {
-    if engine.settings.takes_rules_from_file() {
-        engine.rules.configuration_written(engine.settings.config().rule);
-        if let Err(error) = engine.rules.save(&engine.settings) {
-            tracing::warn!(%error, "{RULES_FILE} cannot be updated");
-        }
+    engine.rules.configuration_written(engine.settings.rules_after_rewrite());
+    if let Err(error) = engine.rules.save(&engine.settings) {
+        tracing::warn!(%error, "{RULES_FILE} cannot be updated");
     }
 }
