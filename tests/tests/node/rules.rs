@@ -412,6 +412,30 @@ fn changed_rules_survive_a_restart() {
 }
 
 #[test]
+fn a_rule_that_cannot_be_saved_is_refused() {
+    let mut node = Node::start();
+    let file = node.folder().join("rules.saved");
+    node.check("CACHE.RULE SET jobs: evict off", "OK");
+    // Not even root can write a file where a folder is.
+    std::fs::remove_file(&file).unwrap();
+    std::fs::create_dir(&file).unwrap();
+    for line in ["CACHE.RULE SET hot: lease on", "CACHE.RULE SET jobs: warm off", "CACHE.RULE DEL jobs:"] {
+        node.check_matches(line, "ERR the rule is unchanged, because rules.saved cannot be written *");
+        node.check("CACHE.RULE LIST", r#"["jobs:", ["evict", "off"]]"#);
+    }
+    std::fs::remove_dir(&file).unwrap();
+    node.check("CACHE.RULE SET hot: lease on", "OK");
+    let saved = std::fs::read_to_string(&file).unwrap();
+    assert!(saved.contains("evict off") && saved.contains("lease on") && !saved.contains("warm"), "{saved}");
+
+    let launch = Launch::new().file("rules.saved", "another program's");
+    let args = format!("--port {} --dir .", launch.port());
+    let mut node = launch.args(&args).node();
+    node.check_matches("CACHE.RULE SET hot: lease on", "ERR the rule is unchanged, * move it away*");
+    node.check("CACHE.RULE LIST", "[]");
+}
+
+#[test]
 fn flags_add_to_the_rules_of_the_file() {
     let home = Launch::new().file("node.conf", "rule jobs: evict off\nrule hot: lease on\n");
     let config = "node.conf --rule hot: lease-wait 1s";

@@ -31,7 +31,7 @@ use larder_engine::cache::GuardScan;
 pub use larder_engine::value_view::{ValueView, WholeString};
 pub use larder_operations::guards::is_marker;
 use larder_operations::rules;
-use larder_rules::rule_set::{RULES_MAX, check_prefix};
+use larder_rules::rule_set::check_prefix;
 use larder_rules::{AbsentMarker, Rule, RuleError, RulePolicy};
 use larder_store::TenantUsages;
 pub use purges::{
@@ -192,10 +192,7 @@ fn set(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         let new = RulePolicy { absent_value: new.absent_value.map(AbsentMarker::for_older_nodes), ..new };
         return cluster::set_rule(cx, prefix, Some(new.line()), |reply, _| reply.ok());
     }
-    if !cx.engine.rules.update(prefix, |old| change(old).map(Some))? {
-        return Err(ErrorReply::owned(format!("ERR there are already {RULES_MAX} rules, which is the maximum")));
-    }
-    rules::apply_and_save(cx.engine);
+    rules::update(engine, prefix, |old| change(old).map(Some))?;
     cx.reply.ok();
     REPLIED
 }
@@ -245,10 +242,7 @@ fn del(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     if cx.engine.cluster.is_on() {
         return del_in_cluster(cx, prefix, change);
     }
-    cx.engine.rules.update(prefix, &mut change)?;
-    if count > 0 {
-        rules::apply_and_save(cx.engine);
-    }
+    rules::update(cx.engine, prefix, &mut change)?;
     cx.reply.count(count);
     REPLIED
 }

@@ -3,6 +3,8 @@
 use larder_engine::Engine;
 use larder_engine::cache::RULES_FILE;
 use larder_engine::feature::NodeEvent;
+use larder_request::error_reply::ErrorReply;
+use larder_rules::RulePolicy;
 use std::path::Path;
 
 /// Passes changed rules to the store, which counts and limits the memory of their keys.
@@ -18,12 +20,19 @@ pub fn apply(engine: &Engine) {
     }
 }
 
-/// Applies a change that `CACHE.RULE` has made to the node's own rules, and keeps it for the next start.
-pub fn apply_and_save(engine: &Engine) {
+/// Changes one of the node's own rules for `CACHE.RULE`, and keeps the change for the next start.
+///
+/// # Errors
+///
+/// Those of `change`, or why the result cannot be kept. The rule is unchanged then.
+pub fn update(
+    engine: &Engine,
+    prefix: &[u8],
+    change: impl FnOnce(Option<&RulePolicy>) -> Result<Option<RulePolicy>, ErrorReply>,
+) -> Result<(), ErrorReply> {
+    engine.rules.save_and_update(&engine.settings, prefix, change)?;
     apply(engine);
-    if let Err(error) = engine.rules.save(&engine.settings) {
-        tracing::warn!(%error, "the changed rules apply, but cannot be saved in {RULES_FILE}: a restart will undo them");
-    }
+    Ok(())
 }
 
 /// Restores the changes of rules that an earlier run has saved. Called before any client connects.
@@ -35,15 +44,14 @@ pub fn restore(engine: &Engine, path: &Path) {
             engine.settings.record_rules(engine.rules.lines());
         }
         Err(error) => tracing::warn!(
-            %error, "{} cannot be used: rule changes will be lost on restart", path.display()
+            %error, "{} cannot be read: its rules are not in force, and CACHE.RULE can change none", path.display()
         ),
     }
 }
 
 /// Notes that the configuration file contains the present rules.
 pub fn note_config_written(engine: &Engine) {
-    engine.rules.configuration_written(engine.settings.rules_after_rewrite());
-    if let Err(error) = engine.rules.save(&engine.settings) {
+    if let Err(error) = engine.rules.configuration_written(engine.settings.rules_after_rewrite()) {
         tracing::warn!(%error, "{RULES_FILE} cannot be updated");
     }
 }

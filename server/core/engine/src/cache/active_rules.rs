@@ -9,6 +9,7 @@ mod tests;
 use super::GuardLoads;
 use super::saved_rules::{self, RuleChange, RulesFile};
 use larder_config::{LiveSettings, RuleLine};
+use larder_request::error_reply::ErrorReply;
 use larder_rules::rule_set::RULES_MAX;
 use larder_rules::{Rule, RulePolicy, RuleSet};
 use larder_store::{Store, TenantLimits};
@@ -23,6 +24,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 
 /// The last version given to a rule set. Versions are unique across the nodes of a process.
 static LAST_VERSION: AtomicU64 = AtomicU64::new(0);
+
+/// Rules by prefix. `None` stands for one that is deleted.
+pub type RuleList = BTreeMap<Box<[u8]>, Option<RulePolicy>>;
 
 /// The rules of a node.
 pub struct Rules {
@@ -39,7 +43,8 @@ pub struct Rules {
     /// The version of the current set; 0 for the empty one at the start.
     number: AtomicU64,
     state: Mutex<RuleSources>,
-    /// Where changes at run time are saved. `None` if they end with the node.
+    /// Where changes at run time are saved. `None` if they end with the node. It is locked for the whole of a change, so
+    /// that the last one is written last.
     file: Mutex<Option<RulesFile>>,
     /// Held while changes are passed to the store, so that the last one arrives last. `state` cannot serve for that,
     /// since threads take it while they hold stripes.
@@ -66,8 +71,6 @@ struct RuleSources {
     features: FeatureCounts,
     /// The prefixes whose merged rules have changed since the store got them.
     unapplied: BTreeSet<Box<[u8]>>,
-    /// The prefixes whose own rules have changed since they were saved. `None` if all have to be saved.
-    unsaved: Option<BTreeSet<Box<[u8]>>>,
 }
 
 /// How many rules use each feature that commands ask for.
@@ -133,16 +136,16 @@ impl RuleSources {
 
     /// Sets or deletes one of the node's own rules.
     fn set_local(&mut self, prefix: &[u8], policy: Option<RulePolicy>) {
-        let old = match policy {
+        match policy {
             Some(policy) => self.local.insert(prefix.into(), policy),
             None => self.local.remove(prefix),
         };
-        if old.as_ref() != self.local.get(prefix)
-            && let Some(unsaved) = &mut self.unsaved
-        {
-            unsaved.insert(prefix.into());
-        }
         self.merge(prefix);
+    }
+
+    /// Whether the node may have a rule of its own for a prefix.
+    fn has_room_for(&self, prefix: &[u8]) -> bool {
+        self.local.len() < RULES_MAX || self.local.contains_key(prefix)
     }
 
     /// Sets or deletes a rule of the cluster.
@@ -159,12 +162,12 @@ impl RuleSources {
         self.merge(prefix.as_bytes());
     }
 
-    /// The node's own rule for a prefix, and the one in its configuration.
-    fn change_of(&self, prefix: &[u8]) -> RuleChange {
+    /// A rule for a prefix, and the one in the node's configuration.
+    fn change_to(&self, prefix: &[u8], policy: Option<&RulePolicy>) -> RuleChange {
         RuleChange {
             prefix: prefix.into(),
             configured: self.configured.get(prefix).map(RulePolicy::line),
-            current: self.local.get(prefix).map(RulePolicy::line),
+            current: policy.map(RulePolicy::line),
         }
     }
 
@@ -172,7 +175,7 @@ impl RuleSources {
     fn changes(&self) -> Vec<RuleChange> {
         let prefixes: BTreeSet<&[u8]> =
             self.configured.keys().chain(self.local.keys()).map(|prefix| &**prefix).collect();
-        let changes = prefixes.into_iter().map(|prefix| self.change_of(prefix));
+        let changes = prefixes.into_iter().map(|prefix| self.change_to(prefix, self.local.get(prefix)));
         changes.filter(|change| change.configured != change.current).collect()
     }
 
@@ -242,46 +245,79 @@ impl Rules {
     ///
     /// # Errors
     ///
-    /// If the file cannot be used. Then changes end with the node.
+    /// If the file cannot be read. Then no change can be saved while it is there.
     pub fn keep_in(&self, path: &Path) -> io::Result<bool> {
-        let lines = saved_rules::read(path)?;
+        let (file, lines) = RulesFile::open(path);
+        *self.file.lock() = Some(file);
         let mut changes: BTreeMap<Box<[u8]>, RuleChange> = BTreeMap::new();
-        changes.extend(lines.into_iter().map(|change| (change.prefix.clone(), change)));
+        changes.extend(lines?.into_iter().map(|change| (change.prefix.clone(), change)));
         changes.retain(|_, change| change.configured != change.current);
         let are_any = !changes.is_empty();
         self.change(|state| changes.into_values().for_each(|change| state.restore(change)));
-        *self.file.lock() = Some(RulesFile::new(path));
         Ok(are_any)
     }
 
-    /// Records the node's own rules in its settings, and saves how they differ from its configuration.
+    /// Like [`Rules::update`], but saves the change before it is in force, and records it in the settings.
     ///
     /// # Errors
     ///
-    /// If the file cannot be written. The next call tries again.
-    pub fn save(&self, settings: &LiveSettings) -> io::Result<()> {
-        // The lock is held for the whole time, so that the last change is written last.
+    /// Those of `change`, that there are too many rules, or that the file cannot be written. Nothing has changed then.
+    pub fn save_and_update(
+        &self,
+        settings: &LiveSettings,
+        prefix: &[u8],
+        change: impl FnOnce(Option<&RulePolicy>) -> Result<Option<RulePolicy>, ErrorReply>,
+    ) -> Result<(), ErrorReply> {
         let mut file = self.file.lock();
-        let unsaved = self.state.lock().unsaved.replace(BTreeSet::new());
-        let mut latest = Vec::new();
-        for prefix in unsaved.iter().flatten() {
-            let state = self.state.lock();
-            let policy = state.local.get(prefix).cloned();
-            latest.push(state.change_of(prefix));
-            drop(state);
-            if let Ok(prefix) = str::from_utf8(prefix) {
-                settings.record_rule(prefix, policy);
-            }
-        }
-        if unsaved.is_none() {
-            settings.record_rules(self.lines());
-        }
-        let Some(file) = &mut *file else { return Ok(()) };
-        if unsaved.is_some() && file.append(&latest) {
+        let state = self.state.lock();
+        let old = state.local.get(prefix).or(state.of_loader.get(prefix));
+        let policy = change(old)?;
+        if policy.as_ref() == old {
             return Ok(());
         }
-        let changes = self.state.lock().changes();
+        if policy.is_some() && !state.has_room_for(prefix) {
+            return Err(ErrorReply::owned(format!("ERR there are already {RULES_MAX} rules, which is the maximum")));
+        }
+        drop(state);
+        let rules = RuleList::from([(Box::from(prefix), policy)]);
+        self.save(file.as_mut(), &rules).map_err(|error| {
+            ErrorReply::owned(format!(
+                "ERR the rule is unchanged, because {} cannot be written in the node's folder: {error}",
+                saved_rules::FILE
+            ))
+        })?;
+        self.set_own(settings, &rules);
+        Ok(())
+    }
+
+    /// Saves how the node's own rules will differ from its configuration after these changes.
+    fn save(&self, file: Option<&mut RulesFile>, rules: &RuleList) -> io::Result<()> {
+        let Some(file) = file else { return Ok(()) };
+        let state = self.state.lock();
+        let latest: Vec<RuleChange> =
+            rules.iter().map(|(prefix, policy)| state.change_to(prefix, policy.as_ref())).collect();
+        drop(state);
+        if file.append(&latest) {
+            return Ok(());
+        }
+        let mut changes = self.state.lock().changes();
+        changes.retain(|change| !rules.contains_key(&change.prefix));
+        changes.extend(latest.into_iter().filter(|change| change.configured != change.current));
         file.replace(&changes)
+    }
+
+    /// Sets and deletes some of the node's own rules, also in its settings.
+    fn set_own(&self, settings: &LiveSettings, rules: &RuleList) {
+        self.change(|state| {
+            for (prefix, policy) in rules {
+                state.set_local(prefix, policy.clone());
+            }
+        });
+        for (prefix, policy) in rules {
+            if let Ok(prefix) = str::from_utf8(prefix) {
+                settings.record_rule(prefix, policy.clone());
+            }
+        }
     }
 
     /// The node's own rules as lines of a configuration. Rules whose prefix is not text are left out.
@@ -293,12 +329,19 @@ impl Rules {
         lines.collect()
     }
 
-    /// Notes that the configuration now has these rules.
-    pub fn configuration_written(&self, lines: Vec<RuleLine>) {
+    /// Notes that the configuration now has these rules, and saves how the node's own differ from them.
+    ///
+    /// # Errors
+    ///
+    /// If the file cannot be written.
+    pub fn configuration_written(&self, lines: Vec<RuleLine>) -> io::Result<()> {
         let rules = lines.into_iter().map(|line| (line.prefix.into_bytes().into(), line.policy));
+        let mut file = self.file.lock();
         let mut state = self.state.lock();
         state.configured = rules.collect();
-        state.unsaved = None;
+        let changes = state.changes();
+        drop(state);
+        file.as_mut().map_or(Ok(()), |file| file.replace(&changes))
     }
 
     /// Whether there is any rule.
@@ -437,7 +480,7 @@ impl Rules {
     }
 
     /// Changes the node's own rule for a prefix. `change` gets its policy and returns the new one; `None` stands for no
-    /// rule. Returns `false` if there are too many rules.
+    /// rule. The change is not saved. Returns `false` if there are too many rules.
     ///
     /// # Errors
     ///
@@ -448,7 +491,7 @@ impl Rules {
         change: impl FnOnce(Option<&RulePolicy>) -> Result<Option<RulePolicy>, E>,
     ) -> Result<bool, E> {
         self.change(|state| {
-            let has_room = state.local.len() < RULES_MAX || state.local.contains_key(prefix);
+            let has_room = state.has_room_for(prefix);
             match change(state.local.get(prefix).or(state.of_loader.get(prefix)))? {
                 Some(_) if !has_room => return Ok(false),
                 policy => state.set_local(prefix, policy),

@@ -39,12 +39,16 @@ pub struct RulesFile {
     changed: BTreeSet<Box<[u8]>>,
     /// The lines with changes. 0 if there is no file, or if it may end in a part of a line.
     lines: usize,
+    /// Whether it could not be read at the start. Replacing it would lose what it has.
+    is_unread: bool,
 }
 
 impl RulesFile {
-    /// A file that has to be replaced before anything is appended.
-    pub fn new(path: &Path) -> RulesFile {
-        RulesFile { path: path.to_owned(), changed: BTreeSet::new(), lines: 0 }
+    /// A file that has to be replaced before anything is appended, and the result of [`read`].
+    pub fn open(path: &Path) -> (RulesFile, io::Result<Vec<RuleChange>>) {
+        let changes = read(path);
+        let is_unread = changes.is_err();
+        (RulesFile { path: path.to_owned(), changed: BTreeSet::new(), lines: 0, is_unread }, changes)
     }
 
     /// Replaces the file by one with all changes.
@@ -54,6 +58,10 @@ impl RulesFile {
     /// If the disk or the file system refuses. The old file is still in place.
     pub fn replace(&mut self, changes: &[RuleChange]) -> io::Result<()> {
         self.lines = 0;
+        if self.is_unread && self.path.exists() {
+            return Err(io::Error::other("it could not be read at the start; move it away, or repair it and restart"));
+        }
+        self.is_unread = false;
         write(&self.path, changes)?;
         self.changed = changes.iter().map(|change| change.prefix.clone()).collect();
         self.lines = changes.len();
@@ -73,8 +81,7 @@ impl RulesFile {
         if self.lines == 0 || self.changed.is_empty() || lines > 2 * self.changed.len() + OBSOLETE_LINES_MAX {
             return false;
         }
-        let file = OpenOptions::new().append(true).open(&self.path);
-        let appended = file.and_then(|mut file| file.write_all(&lines_of(changes)).and_then(|()| file.sync_data()));
+        let appended = append(&self.path, &lines_of(changes));
         self.lines = if appended.is_ok() { lines } else { 0 };
         appended.is_ok()
     }
@@ -111,6 +118,17 @@ fn parse(line: &[u8]) -> Option<RuleChange> {
         tracing::warn!(line = %line.escape_ascii(), "a line of {FILE} is damaged, and ignored");
     }
     change
+}
+
+fn append(path: &Path, lines: &[u8]) -> io::Result<()> {
+    let mut file = OpenOptions::new().append(true).open(path)?;
+    let len = file.metadata()?.len();
+    let appended = file.write_all(lines).and_then(|()| file.sync_data());
+    if appended.is_err() {
+        // A change that is refused must not come into force at the next start.
+        file.set_len(len)?;
+    }
+    appended
 }
 
 /// Replaces the file atomically. Without changes, removes it.

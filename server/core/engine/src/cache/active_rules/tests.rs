@@ -27,8 +27,8 @@ fn settings() -> LiveSettings {
     LiveSettings::new(&Config::default(), RawConfig::default(), HostResources::detect())
 }
 
-fn set(rules: &Rules, prefix: &str, fields: Option<&str>) {
-    assert_eq!(rules.update(prefix.as_bytes(), |_| Ok::<_, ()>(fields.map(policy))), Ok(true));
+fn set(rules: &Rules, settings: &LiveSettings, prefix: &str, fields: Option<&str>) {
+    rules.save_and_update(settings, prefix.as_bytes(), |_| Ok(fields.map(policy))).unwrap();
 }
 
 #[test]
@@ -36,6 +36,7 @@ fn the_set_the_store_the_settings_and_the_file_follow_each_change() {
     let path = std::env::temp_dir().join(format!("larder-rule-model-{}.saved", std::process::id()));
     let (rules, settings, store) = (configured(), settings(), Store::new(StoreOptions::default()));
     store.set_tenants(&rules.room_limits());
+    settings.record_rules(rules.lines());
     assert!(!rules.keep_in(&path).unwrap());
     let mut local: BTreeMap<String, String> = ["r0", "r1"].map(|name| (name.to_owned(), FIELDS[0].to_owned())).into();
     let mut cluster: BTreeMap<String, String> = BTreeMap::new();
@@ -50,10 +51,9 @@ fn the_set_the_store_the_settings_and_the_file_follow_each_change() {
         if is_of_cluster {
             rules.set_cluster_rules(&cluster);
         } else {
-            set(&rules, &prefix, fields);
+            set(&rules, &settings, &prefix, fields);
         }
         rules.update_tenants(&store);
-        rules.save(&settings).unwrap();
 
         let mut merged: BTreeMap<&[u8], RulePolicy> = BTreeMap::new();
         merged.extend(local.iter().chain(&cluster).map(|(prefix, fields)| (prefix.as_bytes(), policy(fields))));
@@ -88,10 +88,7 @@ fn nothing_is_appended_to_a_torn_line_or_to_a_deleted_file() {
         rules.keep_in(&path).unwrap();
         rules
     };
-    let add = |rules: &Rules, prefix: &str| {
-        set(rules, prefix, Some("lease on"));
-        rules.save(&settings).unwrap();
-    };
+    let add = |rules: &Rules, prefix: &str| set(rules, &settings, prefix, Some("lease on"));
     add(&start(), "a");
     std::fs::write(&path, std::fs::read_to_string(&path).unwrap() + "\"b\" \"\" \"lea").unwrap();
     let rules = start();
