@@ -205,7 +205,9 @@ pub(super) fn inconsistent_sites(raw: &RawConfig, values: &SettingValues) -> Opt
 /// The rule in the current value that has the prefix of an entry.
 fn earlier_rule<'a>(entry: &RawSetting, current: &'a mut SettingValue) -> Option<&'a mut RuleLine> {
     let SettingValue::Rules(rules) = current else { return None };
-    rules.iter_mut().find(|rule| entry.args.first() == Some(&rule.prefix))
+    // An empty value alone is no rule for the empty prefix.
+    let [prefix, _, ..] = &entry.args[..] else { return None };
+    rules.iter_mut().find(|rule| rule.prefix == *prefix)
 }
 
 /// Sets the fields that an entry names and keeps the others, as `CACHE.RULE SET` does.
