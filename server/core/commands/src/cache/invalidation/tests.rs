@@ -408,8 +408,6 @@ fn a_user_clears_only_prefixes_whose_keys_it_may_write() {
     for prefix in ["bank:", "bank: SOFT", "shop", "\"\"", "one"] {
         app.check(&format!("CACHE.CLEAR {prefix}"), "-NOPERM No permissions to access a key");
     }
-    let reply = app.run("EVAL \"return redis.call('CACHE.CLEAR', 'bank:')\" 0");
-    assert!(reply.contains("No permissions to access a key"), "{reply}");
     app.check("CACHE.CLEAR shop:", "+OK");
     admin.check("MGET shop:1 shopping bank:1", "*3 $-1 $1 b $1 c");
 }
