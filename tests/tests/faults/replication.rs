@@ -21,6 +21,7 @@ mod groups;
 mod lost;
 mod pauses_and_kills;
 mod promotion;
+mod rules;
 mod session;
 mod short_waits;
 mod slow_readers;

@@ -402,7 +402,8 @@ fn changed_rules_survive_a_restart() {
     let text = std::fs::read_to_string(folder.join("node.conf")).expect("it is there");
     let rules: Vec<&str> = text.lines().filter(|line| line.starts_with("rule ")).collect();
     assert_eq!(rules, ["rule hot: lease on lease-wait 1s", "rule new: lease on", "rule old: warm off max-entries 9"]);
-    assert!(!folder.join("rules.saved").exists());
+    let saved = std::fs::read_to_string(folder.join("rules.saved")).expect("it is there");
+    assert!(saved.lines().all(|line| line.starts_with('#')), "{saved}");
     node.connect().check("CACHE.RULE SET new: warm off", "OK");
     let node = restarted(node, &folder, "node.conf");
     node.connect().check(
@@ -433,6 +434,49 @@ fn a_rule_that_cannot_be_saved_is_refused() {
     let mut node = launch.args(&args).node();
     node.check_matches("CACHE.RULE SET hot: lease on", "ERR the rule is unchanged, * move it away*");
     node.check("CACHE.RULE LIST", "[]");
+}
+
+#[test]
+fn a_removed_rule_does_not_return_from_the_nodes_own_files() {
+    for setting in ["appendonly no", "appendonly yes"] {
+        let home = Launch::new().file("node.conf", format!("{setting}\nrule old: evict off\nrule stays: warm off\n"));
+        let folder = home.folder().to_owned();
+        let args = format!("node.conf --port {} --dir .", home.port());
+        let mut first = home.args(&args).node();
+        first.check_all(&["CACHE.RULE SET gone: lease on", "SET k v", "SAVE"], "OK");
+        first.check("CACHE.RULE DEL gone:", "1");
+        first.check("CACHE.RULE SET old: warm off", "OK");
+        first.send("SHUTDOWN NOSAVE");
+        first.wait_for_exit();
+        std::fs::write(folder.join("node.conf"), format!("{setting}\nrule stays: warm off\n")).unwrap();
+        let launch = Launch::new();
+        let args = format!("{0}/node.conf --port {1} --dir {0}", folder.display(), launch.port());
+        let mut second = launch.args(&args).node();
+        wait_until("it is loaded", || second.info_number("loading") == 0);
+        second.check("GET k", "v");
+        second.check("CACHE.RULE LIST", r#"["stays:", ["warm", "off"]]"#);
+    }
+}
+
+#[test]
+fn the_snapshot_of_another_node_brings_its_rules_before_its_keys() {
+    let mut source = Node::start_with(&[("--rule", "jobs: evict off")]);
+    source.check_all(&["CACHE.RULE SET page: lease on", "CACHE.RULE SET user: warm off"], "OK");
+    let value = "x".repeat(10_000);
+    for number in 0..1000 {
+        let prefix = if number % 10 == 0 { "jobs" } else { "other" };
+        source.check(&format!("SET {prefix}:{number} {value}"), "OK");
+    }
+    source.check("SAVE", "OK");
+    let launch = Launch::new().file("dump.rdb", std::fs::read(source.folder().join("dump.rdb")).unwrap());
+    let limits = "--maxmemory 5mb --maxmemory-policy allkeys-random --compress-values no";
+    let args = format!("--port {} --dir . {limits} --rule page: ttl-jitter 5%", launch.port());
+    let mut copy = launch.args(&args).node();
+    wait_until("it is loaded", || copy.info_number("loading") == 0);
+    let rules = r#"["jobs:", ["evict", "off"], "page:", ["ttl-jitter", "5%"], "user:", ["warm", "off"]]"#;
+    copy.check("CACHE.RULE LIST", rules);
+    wait_until("others are evicted", || copy.int("DBSIZE") < 1000);
+    assert_eq!(copy.call("KEYS jobs:*").as_slice().unwrap().len(), 100);
 }
 
 #[test]

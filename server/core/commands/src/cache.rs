@@ -42,6 +42,7 @@ pub use read::{
     reply_without_lease, request_load,
 };
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 pub use top::{survey, top_report};
 pub use versions::set_versioned;
 pub use write::{
@@ -192,9 +193,22 @@ fn set(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         let new = RulePolicy { absent_value: new.absent_value.map(AbsentMarker::for_older_nodes), ..new };
         return cluster::set_rule(cx, prefix, Some(new.line()), |reply, _| reply.ok());
     }
-    rules::update(engine, prefix, |old| change(old).map(Some))?;
+    update_rule(cx, prefix, |old| change(old).map(Some))?;
     cx.reply.ok();
     REPLIED
+}
+
+/// Changes a rule outside a cluster. For `WAIT` and the connection's durability, that is a write.
+fn update_rule(
+    cx: &Ctx<'_>,
+    prefix: &[u8],
+    change: impl FnOnce(Option<&RulePolicy>) -> Result<Option<RulePolicy>, ErrorReply>,
+) -> Result<(), ErrorReply> {
+    rules::update(cx.engine, prefix, change)?;
+    if cx.engine.replication.records_writes() {
+        cx.session.client.last_write_offset.store(cx.engine.replication.offset(), Relaxed);
+    }
+    Ok(())
 }
 
 fn rule_words<'a>(args: &mut Args<'a>) -> Result<Vec<&'a str>, ErrorReply> {
@@ -242,7 +256,7 @@ fn del(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     if cx.engine.cluster.is_on() {
         return del_in_cluster(cx, prefix, change);
     }
-    rules::update(cx.engine, prefix, &mut change)?;
+    update_rule(cx, prefix, &mut change)?;
     cx.reply.count(count);
     REPLIED
 }

@@ -6,7 +6,7 @@ use larder_engine::Engine;
 use larder_engine::feature::NodeEvent;
 use larder_engine::replication::{FailoverOptions, Inflow, ReadMisses, ReplicaHandshake, SyncRequest, role};
 use larder_engine::session::SessionKind;
-use larder_operations::{failover, roles, shard_role};
+use larder_operations::{failover, roles, rules, shard_role};
 use larder_request::words::RequestWords;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -204,6 +204,9 @@ fn start_sync(cx: &mut Ctx<'_>, ask: SyncRequest) -> Outcome {
     {
         return Err(ErrorReply::text("NOMASTERLINK Can't SYNC while not connected with my master"));
     }
+    if cx.session.link.handshake.as_ref().is_some_and(|replica| replica.is_larder && !replica.wants_snapshot_only) {
+        rules::publish_all(cx.engine);
+    }
     cx.session.link.sync_request = Some(Box::new(ask));
     Ok(Done::AttachReplica)
 }
@@ -228,6 +231,7 @@ const REPLCONF: Command = Command {
 /// Applies what the primary says about its stream.
 fn follow_statement(engine: &Engine, statement: &[u8]) {
     engine.import_record(statement, false);
+    rules::follow_record(engine, statement);
     engine.replication.follow_provenance(statement);
     engine.replication.follow_dropped_slot(statement);
     if engine.replication.follow_stream_end(statement) {

@@ -8,7 +8,7 @@ mod leases;
 mod saved_rules;
 mod slot_tags;
 
-pub use active_rules::Rules;
+pub use active_rules::{RuleDelivery, RuleList, Rules};
 pub use admission::{ConnectionPermit, admit_connection, admit_rate};
 pub use guard_scan::{GuardLoad, GuardLoads, GuardScan};
 pub use hits::{count_hit, reset_sampling};

@@ -6,6 +6,7 @@
 
 use crate::databases;
 use crate::loading::{self, SnapshotLoadError, SnapshotLoader};
+use crate::rules::SnapshotRules;
 use larder_base::files::{self, FileIoError};
 use larder_engine::Engine;
 use larder_engine::feature::NodeEvent;
@@ -105,7 +106,8 @@ impl SnapshotReceiver {
                 None
             }
         };
-        let loader = SnapshotLoader::new(engine, true);
+        let mut loader = SnapshotLoader::new(engine, true);
+        loader.rules = SnapshotRules::of_primary();
         Ok(SnapshotReceiver {
             loader,
             snapshot,
@@ -185,6 +187,7 @@ impl SnapshotReceiver {
             engine.loading.begin(engine.clock.now_ms());
             engine.barrier.run_exclusive(|| databases::discard(engine));
             engine.functions.discard();
+            self.loader.rules.apply(engine);
             let (result, loaded) = loading::load(engine, &spool.path, true, &mut |_, _| alive());
             result?;
             db = loaded.place.and_then(|place| place.db).or(db);

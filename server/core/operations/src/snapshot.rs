@@ -1,5 +1,6 @@
 //! Encodes a snapshot of all data while commands continue: for a file, the append-only file, or a replica.
 
+use crate::rules;
 use larder_engine::Engine;
 use larder_engine::feature::{NodeEvent, RecordPlace};
 use larder_engine::replication::StreamPosition;
@@ -223,6 +224,7 @@ pub(super) fn start_snapshot<'a>(
         let status = [("repl-id", id), ("repl-offset", offset.to_string())];
         db.into_iter().chain(status).for_each(|(name, value)| file_write::push_aux(out, name, &value));
     }
+    rules::push_to_snapshot(engine, out);
     push_libraries(engine, out);
     engine.export_records(RecordPlace::SnapshotStart, |record| push_record(out, record));
     let totals = engine.store.totals();

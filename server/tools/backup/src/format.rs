@@ -4,11 +4,8 @@ use crate::BackupError;
 use crate::location::BackupSink;
 use larder_persist::rdb::file::{FileError, FileReader, RdbEntry, RdbEvent, SkippedItem};
 use larder_persist::rdb::file_write::{self, EntryMetadata, FileChecksum};
-use larder_persist::rdb::{self, LoadFindings, RdbLimits, RdbReader, RdbValue, RdbVersion, value_type};
+use larder_persist::rdb::{self, LoadFindings, RdbLimits, RdbValue, RdbVersion, value_type};
 use larder_wire::resp::Reply;
-
-/// The metadata field of a rule: the words of [`Item::Rule`] as strings. Nodes that start from the file ignore it.
-const AUX_RULE: &str = "larder-rule";
 
 const VERSION: RdbVersion = RdbVersion::V11;
 
@@ -46,10 +43,8 @@ impl ItemReader {
                 RdbEvent::NeedMore | RdbEvent::End(_) => return Ok(None),
                 RdbEvent::Entry(entry) => return Ok(Some(Item::Key(entry.into(), std::mem::take(&mut self.metadata)))),
                 RdbEvent::Library(code) => return Ok(Some(Item::Library(code))),
-                RdbEvent::Aux { name, value } if name == AUX_RULE.as_bytes() => {
-                    let mut words = RdbReader::new(&value, VERSION.number());
-                    let words = std::iter::from_fn(|| Some(words.string().ok()?.into_owned()));
-                    return Ok(Some(Item::Rule(words.collect())));
+                RdbEvent::Aux { name, value } if name == file_write::AUX_RULE.as_bytes() => {
+                    return Ok(Some(Item::Rule(file_write::rule_words(&value))));
                 }
                 RdbEvent::Aux { name, value } => self.metadata.note(&name, &value),
                 RdbEvent::Skipped(SkippedItem::Empty { .. } | SkippedItem::Unsupported { .. }) => {
@@ -105,11 +100,7 @@ impl ItemWriter {
                 push_entry(&mut self.out, entry);
             }
             Item::Library(code) => file_write::push_library(&mut self.out, code),
-            Item::Rule(words) => {
-                let mut value = Vec::new();
-                words.iter().for_each(|word| rdb::push_string(&mut value, word, false));
-                file_write::push_aux(&mut self.out, AUX_RULE, value);
-            }
+            Item::Rule(words) => file_write::push_rule(&mut self.out, words.iter().map(Vec::as_slice)),
         }
         if self.out.len() >= WRITE_BYTES { self.flush() } else { Ok(()) }
     }

@@ -20,6 +20,7 @@ fn a_backup_can_be_restored_or_started_from() {
     let mut started = Node::start_with(&[("--load", file.to_str().unwrap())]);
     wait_until("it is loaded", || started.info_number("loading") == 0);
     assert_eq!(difference(&mut source, &mut started), None);
+    assert_eq!(started.text("CACHE.RULE LIST"), source.text("CACHE.RULE LIST"));
 }
 
 #[test]

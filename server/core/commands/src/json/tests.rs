@@ -183,6 +183,7 @@ fn strings_are_read_as_json_only_under_a_rule() {
 fn a_replica_without_the_rule_follows_when_a_document_replaces_a_string() {
     let (mut client, number) = TestClient::primary_with_replica(StoreOptions::default());
     client.check("CACHE.RULE SET hot: lease on", "+OK");
+    client.stream(number);
     client.check("SET hot:1 [1] PXAT 4000000000000", "+OK");
     client.check("JSON.MSET hot:1 $ [2] cold $ [3]", "+OK");
     let mut replica = TestClient::replica();

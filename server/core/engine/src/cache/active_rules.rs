@@ -28,6 +28,17 @@ static LAST_VERSION: AtomicU64 = AtomicU64::new(0);
 /// Rules by prefix. `None` stands for one that is deleted.
 pub type RuleList = BTreeMap<Box<[u8]>, Option<RulePolicy>>;
 
+/// What rules from another node mean for a node's own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RuleDelivery {
+    /// The primary has changed these.
+    Changes,
+    /// These are all rules of the primary. Other prefixes have the rules of the node's configuration.
+    All,
+    /// They are from a file, and count only for prefixes that the node has no word on.
+    Missing,
+}
+
 /// The rules of a node.
 pub struct Rules {
     has_any: AtomicBool,
@@ -59,6 +70,10 @@ struct RuleSources {
     configured: BTreeMap<Box<[u8]>, RulePolicy>,
     /// The node's own rules: those of its configuration as, outside a cluster, commands have changed them.
     local: BTreeMap<Box<[u8]>, RulePolicy>,
+    /// Whether it has had a rule of its own, in this run or an earlier one.
+    has_had_local: bool,
+    /// The id in the file of saved rules. `None` if the node keeps no such file.
+    folder_id: Option<String>,
     /// The cluster's rules. They take precedence over the node's own.
     cluster: BTreeMap<Box<[u8]>, RulePolicy>,
     /// Their fields as the cluster has them, also of those that this version cannot parse.
@@ -136,6 +151,7 @@ impl RuleSources {
 
     /// Sets or deletes one of the node's own rules.
     fn set_local(&mut self, prefix: &[u8], policy: Option<RulePolicy>) {
+        self.has_had_local |= policy.is_some();
         match policy {
             Some(policy) => self.local.insert(prefix.into(), policy),
             None => self.local.remove(prefix),
@@ -177,6 +193,15 @@ impl RuleSources {
             self.configured.keys().chain(self.local.keys()).map(|prefix| &**prefix).collect();
         let changes = prefixes.into_iter().map(|prefix| self.change_to(prefix, self.local.get(prefix)));
         changes.filter(|change| change.configured != change.current).collect()
+    }
+
+    /// The rules that travel with the keys: all but the loader's, and the deletions of configured ones.
+    fn list(&self) -> RuleList {
+        let mut rules: RuleList = self.configured.keys().map(|prefix| (prefix.clone(), None)).collect();
+        for (prefix, policy) in self.local.iter().chain(&self.cluster) {
+            rules.insert(prefix.clone(), Some(policy.clone()));
+        }
+        rules
     }
 
     /// Repeats a change of an earlier run, unless the rule was changed in the configuration since.
@@ -247,17 +272,33 @@ impl Rules {
     ///
     /// If the file cannot be read. Then no change can be saved while it is there.
     pub fn keep_in(&self, path: &Path) -> io::Result<bool> {
-        let (file, lines) = RulesFile::open(path);
-        *self.file.lock() = Some(file);
+        let (opened, lines) = RulesFile::open(path);
+        let mut file = self.file.lock();
+        let file = file.insert(opened);
+        self.state.lock().folder_id = Some(file.id.clone());
         let mut changes: BTreeMap<Box<[u8]>, RuleChange> = BTreeMap::new();
         changes.extend(lines?.into_iter().map(|change| (change.prefix.clone(), change)));
         changes.retain(|_, change| change.configured != change.current);
         let are_any = !changes.is_empty();
-        self.change(|state| changes.into_values().for_each(|change| state.restore(change)));
+        let lacks_id = self.change(|state| {
+            changes.into_values().for_each(|change| state.restore(change));
+            state.has_had_local |= file.had_id;
+            state.has_had_local && !file.had_id
+        });
+        // A folder that cannot be written gets no snapshots either.
+        if lacks_id && let Err(error) = self.save_all(file) {
+            tracing::info!(%error, "{} cannot be written, so CACHE.RULE may fail", path.display());
+        }
         Ok(are_any)
     }
 
+    fn save_all(&self, file: &mut RulesFile) -> io::Result<()> {
+        let changes = self.state.lock().changes();
+        file.replace(&changes)
+    }
+
     /// Like [`Rules::update`], but saves the change before it is in force, and records it in the settings.
+    /// `publish` gets all changes in their order.
     ///
     /// # Errors
     ///
@@ -267,6 +308,7 @@ impl Rules {
         settings: &LiveSettings,
         prefix: &[u8],
         change: impl FnOnce(Option<&RulePolicy>) -> Result<Option<RulePolicy>, ErrorReply>,
+        publish: impl FnOnce(&RuleList),
     ) -> Result<(), ErrorReply> {
         let mut file = self.file.lock();
         let state = self.state.lock();
@@ -286,8 +328,60 @@ impl Rules {
                 saved_rules::FILE
             ))
         })?;
-        self.set_own(settings, &rules);
+        self.set_own(settings, &rules, publish);
         Ok(())
+    }
+
+    /// Makes rules of another node its own, as if commands had set them. They are in force even if they cannot be saved,
+    /// since they decide what may happen to the keys that come with them. Returns whether any rule has changed.
+    pub fn receive(
+        &self,
+        settings: &LiveSettings,
+        mut rules: RuleList,
+        delivery: RuleDelivery,
+        publish: impl FnOnce(&RuleList),
+    ) -> bool {
+        let mut file = self.file.lock();
+        let state = self.state.lock();
+        for prefix in state.local.keys().chain(state.configured.keys()) {
+            match delivery {
+                RuleDelivery::Changes => break,
+                RuleDelivery::All => {
+                    rules.entry(prefix.clone()).or_insert_with(|| state.configured.get(prefix).cloned());
+                }
+                RuleDelivery::Missing => {
+                    rules.remove(prefix);
+                }
+            }
+        }
+        rules.retain(|prefix, policy| state.local.get(prefix) != policy.as_ref());
+        drop(state);
+        if rules.is_empty() {
+            return false;
+        }
+        if let Err(error) = self.save(file.as_mut(), &rules) {
+            tracing::warn!(%error, "the rules that came with the keys apply, but cannot be saved in {}", saved_rules::FILE);
+        }
+        self.set_own(settings, &rules, publish);
+        true
+    }
+
+    /// The rules that travel with the keys.
+    pub fn list(&self) -> RuleList {
+        self.state.lock().list()
+    }
+
+    /// Passes [`Rules::list`] to `publish`, in order with changes, unless the node has never had a rule of its own.
+    pub fn publish_all(&self, publish: impl FnOnce(&RuleList)) {
+        let state = self.state.lock();
+        if state.has_had_local {
+            publish(&state.list());
+        }
+    }
+
+    /// The id that marks the node's snapshots as its own. `None` if it saves no rules.
+    pub fn folder_id(&self) -> Option<String> {
+        self.state.lock().folder_id.clone()
     }
 
     /// Saves how the node's own rules will differ from its configuration after these changes.
@@ -307,11 +401,12 @@ impl Rules {
     }
 
     /// Sets and deletes some of the node's own rules, also in its settings.
-    fn set_own(&self, settings: &LiveSettings, rules: &RuleList) {
+    fn set_own(&self, settings: &LiveSettings, rules: &RuleList, publish: impl FnOnce(&RuleList)) {
         self.change(|state| {
             for (prefix, policy) in rules {
                 state.set_local(prefix, policy.clone());
             }
+            publish(rules);
         });
         for (prefix, policy) in rules {
             if let Ok(prefix) = str::from_utf8(prefix) {
@@ -339,9 +434,12 @@ impl Rules {
         let mut file = self.file.lock();
         let mut state = self.state.lock();
         state.configured = rules.collect();
-        let changes = state.changes();
+        let needs_file = state.has_had_local;
         drop(state);
-        file.as_mut().map_or(Ok(()), |file| file.replace(&changes))
+        match file.as_mut() {
+            Some(file) if needs_file => self.save_all(file),
+            _ => Ok(()),
+        }
     }
 
     /// Whether there is any rule.

@@ -5,7 +5,11 @@
 //! the new fields. So a rule that is changed in the configuration later replaces the older change at run time.
 //!
 //! A change is appended, and the last line of a prefix counts. The file is replaced when most of its lines are obsolete.
+//!
+//! The file also has a random id, which the node writes into its snapshots. By that it tells its own snapshots, whose rules
+//! may have been removed since, from those of other nodes. So the file stays even if it has no changes.
 
+use crate::ids::random_id;
 use larder_base::files;
 use larder_base::quote::{SplitArgs, push_quoted};
 use std::collections::BTreeSet;
@@ -18,6 +22,9 @@ pub const FILE: &str = "rules.saved";
 
 /// The first line. A file without it belongs to another program, and is never replaced.
 const TITLE: &str = "# Larder: rules that CACHE.RULE has changed";
+
+/// The start of the line with the id.
+const ID_LABEL: &str = "# id of this folder's snapshots: ";
 
 const COLUMNS: &str = "# prefix, fields in the configuration at that time, fields now";
 
@@ -35,6 +42,9 @@ pub struct RuleChange {
 /// The file, and what this run has written to it.
 pub struct RulesFile {
     path: PathBuf,
+    pub id: String,
+    /// Whether the file had that id at the start.
+    pub had_id: bool,
     /// The prefixes whose rules differ from the configuration.
     changed: BTreeSet<Box<[u8]>>,
     /// The lines with changes. 0 if there is no file, or if it may end in a part of a line.
@@ -48,7 +58,10 @@ impl RulesFile {
     pub fn open(path: &Path) -> (RulesFile, io::Result<Vec<RuleChange>>) {
         let changes = read(path);
         let is_unread = changes.is_err();
-        (RulesFile { path: path.to_owned(), changed: BTreeSet::new(), lines: 0, is_unread }, changes)
+        let id = read_id(path);
+        let had_id = id.is_some();
+        let id = id.unwrap_or_else(random_id);
+        (RulesFile { path: path.to_owned(), id, had_id, changed: BTreeSet::new(), lines: 0, is_unread }, changes)
     }
 
     /// Replaces the file by one with all changes.
@@ -62,7 +75,7 @@ impl RulesFile {
             return Err(io::Error::other("it could not be read at the start; move it away, or repair it and restart"));
         }
         self.is_unread = false;
-        write(&self.path, changes)?;
+        write(&self.path, &self.id, changes)?;
         self.changed = changes.iter().map(|change| change.prefix.clone()).collect();
         self.lines = changes.len();
         Ok(())
@@ -104,6 +117,11 @@ pub fn read(path: &Path) -> io::Result<Vec<RuleChange>> {
     Ok(lines.filter_map(parse).collect())
 }
 
+fn read_id(path: &Path) -> Option<String> {
+    let text = std::fs::read(path).ok()?;
+    String::from_utf8_lossy(&text).lines().find_map(|line| line.strip_prefix(ID_LABEL)).map(str::to_owned)
+}
+
 fn parse(line: &[u8]) -> Option<RuleChange> {
     let mut words = SplitArgs::new();
     let fields =
@@ -131,15 +149,9 @@ fn append(path: &Path, lines: &[u8]) -> io::Result<()> {
     appended
 }
 
-/// Replaces the file atomically. Without changes, removes it.
-fn write(path: &Path, changes: &[RuleChange]) -> io::Result<()> {
-    if changes.is_empty() {
-        return match std::fs::remove_file(path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => Ok(()),
-        };
-    }
-    let text = [format!("{TITLE}\n{COLUMNS}\n").into_bytes(), lines_of(changes)].concat();
+/// Replaces the file atomically.
+fn write(path: &Path, id: &str, changes: &[RuleChange]) -> io::Result<()> {
+    let text = [format!("{TITLE}\n{ID_LABEL}{id}\n{COLUMNS}\n").into_bytes(), lines_of(changes)].concat();
     let temporary = path.with_extension(format!("{}.tmp", std::process::id()));
     files::write_atomically(path, &temporary, &text, |_| Ok(()))?;
     files::sync_folder(files::folder_of(path))
@@ -178,14 +190,15 @@ mod tests {
             change(b"a \"b\"\\\n\xFF#", Some("warm off"), Some("absent-value \"\u{e9}\" negative-ttl 1s")),
         ];
         assert_eq!(read(&path).unwrap(), []);
-        write(&path, &changes).unwrap();
+        write(&path, "1f", &changes).unwrap();
         assert_eq!(read(&path).unwrap(), changes);
         let mut text = std::fs::read(&path).unwrap();
         text.extend_from_slice(b"\"half a li");
         std::fs::write(&path, &text).unwrap();
         assert_eq!(read(&path).unwrap(), changes, "a damaged line costs no other");
-        write(&path, &[]).unwrap();
-        assert!(!path.exists());
+        write(&path, "1f", &[]).unwrap();
+        assert_eq!(read(&path).unwrap(), []);
+        assert_eq!(read_id(&path).as_deref(), Some("1f"));
         std::fs::write(&path, "something else").unwrap();
         assert!(read(&path).unwrap_err().to_string().contains("not written by Larder"));
         std::fs::remove_file(&path).unwrap();

@@ -110,6 +110,11 @@ impl Replication {
         store.set_replica(true);
     }
 
+    /// Whether the node is loading its files.
+    pub fn is_replaying(&self) -> bool {
+        self.state.lock().dormancy == Some(Dormancy::Replaying)
+    }
+
     /// Continues the stream of the replayed files. The caller holds the barrier.
     pub fn restore_stream(&self, RestoredStream { history, backlog, db }: RestoredStream) {
         let mut state = self.state.lock();

@@ -2,13 +2,13 @@
 //!
 //! * The list of hot keys is deleted.
 //! * The append-only file records the flush like any write. Only the reply waits for its sync.
-//! * Once no database has keys, the snapshot is replaced by one with the functions alone. That takes constant time, and
+//! * Once no database has keys, the snapshot is replaced by one with functions and rules alone. That takes constant time, and
 //!   happens only if the file has keys. While other databases have keys, it would take a complete snapshot, which is left
 //!   to the save points, as in Redis.
 
-use crate::aof;
 use crate::snapshot::{file_metadata, push_libraries, push_record};
 use crate::warm::list;
+use crate::{aof, rules};
 use larder_base::files::{self, FileIoError};
 use larder_engine::clients::Client;
 use larder_engine::feature::RecordPlace;
@@ -129,7 +129,7 @@ fn may_have_keys(file: &File) -> bool {
     }
 }
 
-/// Writes a snapshot with the functions and no keys, and returns its size. The caller holds `saves.replacing`.
+/// Writes a snapshot with functions and rules but no keys, and returns its size. The caller holds `saves.replacing`.
 ///
 /// It has no position in the replication stream, which does not have the flush yet. A replica that starts from it gets a
 /// full resync.
@@ -137,6 +137,7 @@ pub(super) fn write_without_keys(engine: &Engine, path: &Path) -> Result<u64, Fi
     let mut out = Vec::new();
     let version = RdbVersion::default();
     file_write::push_header(&mut out, version, &file_metadata(engine, version));
+    rules::push_to_snapshot(engine, &mut out);
     push_libraries(engine, &mut out);
     engine.export_records(RecordPlace::EmptySnapshot, |record| push_record(&mut out, record));
     let temporary = path.with_file_name(format!("temp-{}-flushed.rdb", std::process::id()));

@@ -1,7 +1,7 @@
 //! Writes RDB files and snapshots for replicas: the header, the captured records, and the end with its checksum.
 
 use super::write::{push_length, push_millis, push_string};
-use super::{RdbVersion, push_body, type_byte, value_type};
+use super::{RdbReader, RdbVersion, push_body, type_byte, value_type};
 use larder_base::cache_meta::CacheMeta;
 use larder_base::crc64::crc64;
 use larder_base::number::{Digits, parse_i64};
@@ -118,6 +118,9 @@ fn push_database(out: &mut Vec<u8>, number: u16) {
 
 /// The field of files whose version hides the filters of guards from `KEYS` and other listings.
 pub const AUX_HIDDEN_GUARDS: &str = "larder-hidden-guards";
+
+/// The field of a cache rule. It has the arguments of `CACHE.RULE SET` as strings.
+pub const AUX_RULE: &str = "larder-rule";
 
 /// The field of files whose version records clean stops. Without that record, such a file may lack writes.
 pub const AUX_RECORDS_STOPS: &str = "larder-records-stops";
@@ -282,6 +285,21 @@ pub fn push_aux(out: &mut Vec<u8>, name: &str, value: impl AsRef<[u8]>) {
     out.push(OPCODE_AUX);
     push_string(out, name.as_bytes(), false);
     push_string(out, value.as_ref(), false);
+}
+
+/// Appends an [`AUX_RULE`].
+pub fn push_rule<'a>(out: &mut Vec<u8>, words: impl Iterator<Item = &'a [u8]>) {
+    let mut value = Vec::new();
+    for word in words {
+        push_string(&mut value, word, false);
+    }
+    push_aux(out, AUX_RULE, value);
+}
+
+/// The words in the value of an [`AUX_RULE`].
+pub fn rule_words(value: &[u8]) -> Vec<Vec<u8>> {
+    let mut reader = RdbReader::new(value, RdbVersion::V11.number());
+    std::iter::from_fn(|| Some(reader.string().ok()?.into_owned())).collect()
 }
 
 /// Appends a library of functions.

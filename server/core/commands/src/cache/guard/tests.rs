@@ -364,7 +364,9 @@ fn filters_are_replicated_by_name_and_before_keys() {
     client.check("SET p:5 v", "+QUEUED");
     client.check("DEL p:5", "+QUEUED");
     client.run("EXEC");
-    let stream = client.stream(number);
+    let mut stream = client.stream(number);
+    // That record has the rule.
+    stream.retain(|words| words[0] != b"REPLCONF");
     let shown = |words: &Vec<Vec<u8>>| String::from_utf8_lossy(&words.join(&b' ')).into_owned();
     let lines: Vec<String> = stream.iter().map(shown).collect();
     assert!(lines[..16385].iter().all(|line| line.starts_with("BF.LOADCHUNK g:{") || line == "SELECT 0"));

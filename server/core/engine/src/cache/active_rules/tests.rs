@@ -28,7 +28,7 @@ fn settings() -> LiveSettings {
 }
 
 fn set(rules: &Rules, settings: &LiveSettings, prefix: &str, fields: Option<&str>) {
-    rules.save_and_update(settings, prefix.as_bytes(), |_| Ok(fields.map(policy))).unwrap();
+    rules.save_and_update(settings, prefix.as_bytes(), |_| Ok(fields.map(policy)), |_| {}).unwrap();
 }
 
 #[test]
