@@ -2,6 +2,7 @@
 
 mod batch;
 
+use crate::rules::SnapshotRules;
 use crate::warm::marks::{EntryAge, FileChanges};
 use crate::writes;
 use batch::{EntryBatch, Inserters};
@@ -136,6 +137,7 @@ fn load_into(
 ) -> Result<(), SnapshotLoadError> {
     let mut file = File::open(path).map_err(SnapshotLoadError::Unreadable)?;
     let mut loader = SnapshotLoader { changes, ..SnapshotLoader::new(engine, loaded.keeps_expired) };
+    loader.rules = SnapshotRules::of_file();
     let result = take_file(engine, &mut file, &mut loader, report_progress);
     (loaded.keys, loaded.expired, loaded.skipped) = (loader.keys, loader.expired, loader.skipped);
     loaded.unsupported = loader.findings.unsupported_keys();
@@ -190,6 +192,7 @@ enum ParseStop {
 /// Loads the keys of a snapshot while its bytes arrive.
 pub struct SnapshotLoader {
     pub reader: FileReader,
+    pub(crate) rules: SnapshotRules,
     pub keys: u64,
     pub expired: u64,
     pub skipped: u64,
@@ -226,6 +229,7 @@ impl SnapshotLoader {
         let (made_s, id, offset, db, metadata, findings) = Default::default();
         SnapshotLoader {
             reader,
+            rules: SnapshotRules::default(),
             keys: 0,
             expired: 0,
             skipped: 0,
@@ -327,6 +331,9 @@ impl SnapshotLoader {
         loop {
             let event = self.reader.next().map_err(SnapshotLoadError::Corrupt)?;
             self.findings.take(&event);
+            if !matches!(event, RdbEvent::Aux { .. } | RdbEvent::NeedMore) {
+                self.rules.apply(engine);
+            }
             match event {
                 RdbEvent::Entry(entry) => {
                     let mut metadata = std::mem::take(&mut self.metadata);
@@ -448,6 +455,7 @@ impl SnapshotLoader {
     }
 
     fn set_metadata(&mut self, name: &[u8], value: &[u8]) {
+        self.rules.note(name, value);
         let text = String::from_utf8_lossy(value);
         match name {
             b"ctime" => self.made_s = text.parse().ok(),
