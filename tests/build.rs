@@ -18,8 +18,11 @@ use std::process::{Command, Stdio};
 /// The name of the right to create network, mount and process namespaces.
 const NAMESPACES: &str = "namespaces";
 
+/// The name of the right to mount a file as a disk.
+const LOOP_DEVICES: &str = "loop-devices";
+
 fn main() {
-    let names: Vec<&str> = programs::ALL.iter().map(|program| program.name).chain([NAMESPACES]).collect();
+    let names: Vec<&str> = programs::ALL.iter().map(|program| program.name).chain([NAMESPACES, LOOP_DEVICES]).collect();
     println!("cargo::rustc-check-cfg=cfg(missing, values(\"{}\"))", names.join("\", \""));
     println!("cargo::rerun-if-env-changed=CI");
     if env::var_os("CI").is_some() {
@@ -39,6 +42,9 @@ fn main() {
     }
     if !can_create_namespaces() {
         println!("cargo::rustc-cfg=missing=\"{NAMESPACES}\"");
+    }
+    if std::fs::File::options().write(true).open("/dev/loop-control").is_err() {
+        println!("cargo::rustc-cfg=missing=\"{LOOP_DEVICES}\"");
     }
 }
 

@@ -35,6 +35,8 @@ pub const PRLIMIT: Program = on_path("prlimit");
 pub const SCRIPT: Program = on_path("script");
 pub const IP: Program = on_path("ip");
 pub const FIND: Program = on_path("find");
+pub const MKFS_EXT4: Program = on_path("mkfs.ext4");
+pub const FSFREEZE: Program = on_path("fsfreeze");
 pub const MINIO: Program = named_by("minio", "LARDER_TEST_MINIO");
 /// The JSON file of Grafana dashboard 763.
 pub const GRAFANA_DASHBOARD: Program = named_by("grafana-dashboard", "LARDER_TEST_GRAFANA");
@@ -56,6 +58,8 @@ pub const ALL: &[Program] = &[
     SCRIPT,
     IP,
     FIND,
+    MKFS_EXT4,
+    FSFREEZE,
     MINIO,
     GRAFANA_DASHBOARD,
 ];

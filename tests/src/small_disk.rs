@@ -1,9 +1,12 @@
-//! Small disks for tests of full disks. They are tmpfs mounts that only the test and its nodes can see.
+//! Small disks for tests of full disks. They are mounts that only the test and its nodes can see.
 
+use crate::programs;
 use larder_test_network::namespace::{self, ADVICE, NamespaceKind};
 use std::fs;
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
+use std::panic::{self, AssertUnwindSafe};
 use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 
 const FILLER: &str = "filler";
 
@@ -46,6 +49,38 @@ impl SmallDisk {
         let path = folder.to_str().expect("temporary folders have plain names");
         namespace::command(&format!("mount -t tmpfs -o size={kib}k none {path}")).expect("memory can be mounted");
         Self { folder: folder.to_owned() }
+    }
+
+    /// Like [`SmallDisk::mount`], with an ext4 file system in a file beside the folder. It can be frozen.
+    #[track_caller]
+    pub fn mount_ext4(folder: &Path, kib: usize) -> Self {
+        fs::create_dir_all(folder).expect("a folder can be created");
+        let image = folder.with_extension("ext4");
+        fs::File::create(&image).and_then(|file| file.set_len(kib as u64 * 1024)).expect("a file can be created");
+        let image = image.display();
+        namespace::command(&format!("{} -q {image}", programs::MKFS_EXT4.path().display())).expect("it is formatted");
+        namespace::command(&format!("mount -o loop {image} {}", folder.display())).expect("a file can be mounted");
+        Self { folder: folder.to_owned() }
+    }
+
+    /// Runs a closure while all writes to a disk from [`SmallDisk::mount_ext4`] wait, as during a snapshot of a volume.
+    #[track_caller]
+    pub fn while_frozen(&self, run: impl FnOnce()) {
+        // The shell thaws the disk when its input ends, which also happens if the test is killed.
+        let script = r#"trap '' INT TERM HUP PIPE; "$0" --freeze "$1" || exit; echo; read -r _; "$0" --unfreeze "$1""#;
+        let mut command = Command::new("sh");
+        command.args(["-c", script]).arg(programs::FSFREEZE.path()).arg(&self.folder);
+        let mut shell = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("a shell can be started");
+        let result = panic::catch_unwind(AssertUnwindSafe(|| {
+            shell.stdout.as_mut().expect("it is a pipe").read_exact(&mut [0]).expect("the disk can be frozen");
+            run();
+        }));
+        // This closes the input.
+        let status = shell.wait().expect("a child can be waited for");
+        if let Err(failure) = result {
+            panic::resume_unwind(failure);
+        }
+        assert!(status.success(), "the disk is still frozen");
     }
 
     /// Fills the disk. Only the last pages of existing files may have some room left.
