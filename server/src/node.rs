@@ -39,8 +39,8 @@ pub(crate) use own_address::wait_for_own_address;
 use restore::RestoreError;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use threads::{ThreadInputs, ThreadPlan, ThreadResult};
 use tokio::sync::Notify;
@@ -105,6 +105,8 @@ impl Node {
         let admin_stop = Arc::new(Notify::new());
         let admin_stopper = admin_stop.clone();
         let hash_seeds = marks::hash_seeds(&config, Path::new("."));
+        // The buffer for their file would count as the node's overhead.
+        allocator::purge();
         let engine = Arc::new(Engine::new(EngineParts {
             clock: Arc::new(SystemClock::default()),
             commands: table::CATALOG,
@@ -138,11 +140,13 @@ impl Node {
         engine.foreign_bytes.store(bytes_before, Relaxed);
         let inputs = ThreadInputs { listeners, admin_listeners, bus, breakpoint, stop, admin_stop, feature_threads };
         let (plan, connector) = ThreadPlan::new(&engine, inputs).map_err(StartError::Runtime)?;
-        let loader = restore::start(&engine, &config, may_load);
+        let (starting, started) = mpsc::channel();
+        let loader = restore::start(&engine, &config, may_load, started);
         if !engine.loading.is_on() {
             engine.loading.end_startup();
         }
         let threads = plan.start(&engine);
+        drop(starting);
         Ok(Node { engine, addresses, connector, threads, loader, awaited })
     }
 
@@ -222,7 +226,7 @@ impl Node {
                     aof::date_like_snapshot(&self.engine, log);
                 }
                 larder_operations::warm::write_last_list(&self.engine);
-                marks::close(&self.engine);
+                marks::close(&self.engine, Path::new("."));
                 if logged.is_ok()
                     && let Some(newest) = restore::complete_file(&self.engine)
                 {

@@ -20,8 +20,8 @@ use larder_operations::{guards, roles, shard_role};
 use source::{AofFiles, DataSource};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use tracing::field::Empty;
@@ -81,8 +81,15 @@ fn describe_damage(path: &Path, damage: &SnapshotLoadError, keys: u64) -> String
 /// Locks the files that the node will write, then loads its snapshot on a separate thread, if there is one.
 /// Clients have to wait meanwhile. `loads` says whether the snapshot in the data directory may be loaded.
 ///
+/// Loading begins when `started` closes. By then a cluster node has replayed its log, whose rules say which keys are cached.
+///
 /// If loading fails, or another node keeps the files, the thread stops the node and returns the reason.
-pub fn start(engine: &Arc<Engine>, config: &Config, may_load: bool) -> Option<JoinHandle<Result<(), RestoreError>>> {
+pub fn start(
+    engine: &Arc<Engine>,
+    config: &Config,
+    may_load: bool,
+    started: mpsc::Receiver<()>,
+) -> Option<JoinHandle<Result<(), RestoreError>>> {
     for file in files::remove_leftovers(Path::new("."), saving::writer_of_temporary) {
         tracing::info!(file = %file.display(), "removed an incomplete file left by a node that was killed");
     }
@@ -115,6 +122,7 @@ pub fn start(engine: &Arc<Engine>, config: &Config, may_load: bool) -> Option<Jo
             }
             None => found.unwrap_or(Ok(None)),
         };
+        let _ = started.recv();
         let span = tracing::info_span!("data load", otel.status_description = Empty).entered();
         let result = found.and_then(|source| restore(&engine, &config, source, may_load)).and_then(|start| {
             engine.store.start_marking();
@@ -261,7 +269,7 @@ fn load(engine: &Engine, path: &Path, is_own: bool, is_salvaging: bool) -> Resul
     let (result, loaded) = loading::load_unchanged(engine, path, is_own, changes, &mut log_progress);
     let LoadSummary { keys, expired, skipped, unsupported, left_out, seconds, .. } = loaded;
     // The first snapshot would lack the keys that were left out, so the file is kept beside it then.
-    if unsupported == 0 && left_out.unbounded == 0 {
+    if unsupported == 0 && left_out.unproven == 0 {
         engine.saves.file_locks.set_known(path);
     }
     let is_whole = left_out == LeftOutKeys::default();
@@ -312,7 +320,7 @@ fn load(engine: &Engine, path: &Path, is_own: bool, is_salvaging: bool) -> Resul
     }
 }
 
-fn log_left_out(path: &Path, LeftOutKeys { outdated, unbounded, filters }: LeftOutKeys) {
+fn log_left_out(path: &Path, LeftOutKeys { outdated, unproven, filters }: LeftOutKeys) {
     // `--load` does not look in `dir`.
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let file = path.display();
@@ -321,14 +329,14 @@ fn log_left_out(path: &Path, LeftOutKeys { outdated, unbounded, filters }: LeftO
     }
     if outdated > 0 {
         tracing::info!(
-            "{outdated} keys of {file} are not loaded, as they were changed or deleted after it was written (warm); \
+            "{outdated} cached keys of {file} are not loaded, as they were changed or deleted after it was written (warm); \
              --load {file} loads all its keys"
         );
     }
-    if unbounded > 0 {
+    if unproven > 0 {
         tracing::warn!(
-            "{unbounded} keys of {file} are not loaded, as they have no TTL and may be out of date: the marks of later \
-             changes are incomplete, as after a crash of the machine (warm). The file is kept; --load {file} loads all its keys"
+            "{unproven} cached keys of {file} are not loaded, as they may be out of date: the marks of later changes are \
+             lost, as after a crash of the machine (warm). The file is kept; --load {file} loads all its keys"
         );
     }
 }

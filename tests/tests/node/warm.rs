@@ -1,5 +1,10 @@
 //! Warm starts: a restarted node preloads its hottest keys.
 
+#[cfg(target_os = "linux")]
+mod crashes;
+#[cfg(target_os = "linux")]
+mod disks;
+
 use larder_tests::cluster::Cluster;
 use larder_tests::{Launch, Node, TestClient, wait_until};
 use std::fs;
@@ -16,8 +21,10 @@ fn start(folder: &Path, more: &[(&str, &str)]) -> Node {
 /// and are left out too. With random seeds and 5,000 changed keys, one start in 20 has such a key.
 fn fix_hash_seeds(folder: &Path) {
     let seeds: [u64; 2] = [0xC842_17C5_D80B_0819, 0xEF82_AF82_4DDC_C98C];
-    let header = [*b"LRDMARK1", seeds[0].to_ne_bytes(), seeds[1].to_ne_bytes()];
-    fs::write(folder.join("hot.marks"), header.as_flattened()).expect("a file can be written");
+    // The first format has no checksum.
+    let mut marks = [*b"LRDMARK1", seeds[0].to_ne_bytes(), seeds[1].to_ne_bytes()].concat();
+    marks.resize(4096 + (4 << 20), 0);
+    fs::write(folder.join("hot.marks"), marks).expect("a file can be written");
 }
 
 fn stop(mut node: Node) {
@@ -283,29 +290,6 @@ fn a_kill_undoes_no_change_and_the_newer_file_wins() {
 }
 
 #[test]
-fn after_a_crash_of_the_machine_only_keys_with_a_ttl_return() {
-    let home = Launch::new();
-    let mut node = start(home.folder(), &[("--save", "3600 1")]);
-    node.check("SET lasting old", "OK");
-    node.check("SET bounded old EX 600", "OK");
-    node.check("SAVE", "OK");
-    assert!(!node.call("CACHE.WARM NOW").is_error());
-    kill(node);
-    // The fifth word of the file names the boot in which it was open.
-    let path = home.folder().join("hot.marks");
-    let mut marks = fs::read(&path).unwrap();
-    marks[32] ^= 1;
-    fs::write(&path, marks).unwrap();
-    let mut node = start(home.folder(), &[("--save", "3600 1")]);
-    preloaded(&mut node);
-    node.check("KEYS *", r#"["bounded"]"#);
-    assert!(node.log().contains("dump.rdb are not loaded, as they have no TTL"));
-    node.check("SAVE", "OK");
-    let names = fs::read_dir(home.folder()).unwrap().flatten().map(|entry| entry.file_name().into_string().unwrap());
-    assert_eq!(names.filter(|name| name.starts_with("dump.rdb.kept-")).count(), 1);
-}
-
-#[test]
 fn changes_while_warm_was_off_are_not_undone() {
     let home = Launch::new();
     let mut node = start(home.folder(), &[]);
@@ -334,14 +318,11 @@ fn a_snapshot_that_an_operator_puts_in_place_is_loaded_whole() {
 }
 
 #[test]
-fn with_damaged_marks_only_keys_with_a_ttl_are_loaded() {
+fn the_reply_says_how_many_keys_are_put_first() {
     let home = Launch::new();
-    let mut node = start(home.folder(), &[("--save", "3600 1")]);
-    node.check_all(&["SET session user", "SET bounded old EX 3600", "SAVE"], "OK");
-    node.check("DEL session", "1");
-    kill(node);
-    fs::write(home.folder().join("hot.marks"), [7; 100]).unwrap();
-    let mut node = start(home.folder(), &[("--save", "3600 1")]);
-    node.check("MGET session bounded", r#"[nil, "old"]"#);
-    assert!(node.log().contains("hot.marks is damaged"));
+    let mut node = start(home.folder(), &[]);
+    fill(&mut node, 20_000, "value");
+    let names: String = (0..20_000).map(|number| format!(" key:{number}")).collect();
+    node.check(&format!("CACHE.WARM KEYS{names}"), "10000");
+    assert_eq!(node.info_number("larder_warm_pinned"), 10_000);
 }

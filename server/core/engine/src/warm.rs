@@ -1,6 +1,7 @@
 //! The state of warm starts. `operations::warm` writes the list of the hottest keys, and `pipeline::preload` loads it.
 
 use parking_lot::{Condvar, Mutex};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
@@ -44,6 +45,35 @@ impl WarmPhase {
 /// A key, with the logical number of its database.
 type PinnedKey = (usize, Box<[u8]>);
 
+/// The keys that go first in lists: the last [`PINNED_MAX`] that clients have named.
+#[derive(Default)]
+pub struct PinnedKeys {
+    /// Each key has the number of the last time that it was named.
+    numbers: HashMap<PinnedKey, u64>,
+    by_number: BTreeMap<u64, PinnedKey>,
+}
+
+impl PinnedKeys {
+    /// Makes a key the newest. The oldest makes room if there are too many.
+    pub fn pin(&mut self, db: usize, key: &[u8]) {
+        let number = self.by_number.last_key_value().map_or(0, |(last, _)| last + 1);
+        if let Some(earlier) = self.numbers.insert((db, key.into()), number) {
+            self.by_number.remove(&earlier);
+        }
+        self.by_number.insert(number, (db, key.into()));
+        if self.by_number.len() > PINNED_MAX
+            && let Some((_, oldest)) = self.by_number.pop_first()
+        {
+            self.numbers.remove(&oldest);
+        }
+    }
+
+    /// A copy of the keys, the oldest first.
+    pub fn to_vec(&self) -> Vec<PinnedKey> {
+        self.by_number.values().cloned().collect()
+    }
+}
+
 /// The state of warm starts.
 pub struct WarmStart {
     phase: AtomicU8,
@@ -59,10 +89,8 @@ pub struct WarmStart {
     pub progress: PreloadProgress,
     /// How often databases were flushed or swapped. Lists from before such a change are not loaded.
     pub flushes: AtomicU64,
-    /// Held while the file is replaced or removed, so that a list from before a flush cannot appear after it.
-    pub replacing: Mutex<()>,
     pub last_list: Mutex<ListSummary>,
-    pub pinned: Mutex<Vec<PinnedKey>>,
+    pub pinned: Mutex<PinnedKeys>,
     pub requested: Mutex<ListRequests>,
     wake_up: Condvar,
     pub has_ended: AtomicBool,
@@ -86,7 +114,6 @@ impl WarmStart {
             hash_seeds: OnceLock::new(),
             progress: PreloadProgress::default(),
             flushes: AtomicU64::new(0),
-            replacing: Mutex::new(()),
             last_list: Mutex::default(),
             pinned: Mutex::default(),
             requested: Mutex::default(),
@@ -122,17 +149,6 @@ impl WarmStart {
     /// Records that a database was flushed or swapped.
     pub fn record_flush(&self) {
         self.flushes.fetch_add(1, Relaxed);
-    }
-
-    /// Puts keys first in future lists. The oldest of these keys make room if there are too many.
-    pub fn pin(&self, db: usize, keys: impl Iterator<Item = Box<[u8]>>) {
-        let mut pinned = self.pinned.lock();
-        for key in keys {
-            pinned.retain(|other| *other != (db, key.clone()));
-            pinned.push((db, key));
-        }
-        let excess = pinned.len().saturating_sub(PINNED_MAX);
-        pinned.drain(..excess);
     }
 
     /// Requests a list. Returns a number for [`WarmStart::is_written`].
@@ -176,7 +192,7 @@ impl WarmStart {
         if self.is_on() {
             fields.extend(self.progress.info_fields());
             fields.extend(self.last_list().info_fields());
-            fields.push(("pinned", self.pinned.lock().len().to_string()));
+            fields.push(("pinned", self.pinned.lock().numbers.len().to_string()));
         }
         fields
     }

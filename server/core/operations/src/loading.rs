@@ -3,7 +3,7 @@
 mod batch;
 
 use crate::rules::SnapshotRules;
-use crate::warm::marks::{EntryAge, FileChanges};
+use crate::warm::marks::{self, EntryAge, FileChanges};
 use crate::writes;
 use batch::{EntryBatch, Inserters};
 use larder_base::files;
@@ -15,7 +15,7 @@ use larder_persist::rdb::file::{FileError, FileReader, RdbEntry, RdbEvent, Skipp
 use larder_persist::rdb::file_write::{AUX_HIDDEN_GUARDS, EntryMetadata};
 use larder_persist::rdb::{INCOMPLETE_FILTER, LoadFindings, RdbValue, decompressed, is_version_known};
 use larder_store::pieces::PIECES_MAX;
-use larder_store::{Key, LockedKeys, NewValue};
+use larder_store::{Key, LockedKeys, NewValue, Retention};
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -50,9 +50,9 @@ pub struct LoadSummary {
 /// The keys of a snapshot that were not loaded as they are, because of the changes that it lacks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LeftOutKeys {
-    /// See [`EntryAge`].
+    /// Cached keys; see [`EntryAge`].
     pub outdated: u64,
-    pub unbounded: u64,
+    pub unproven: u64,
     /// Filters of guards that may lack keys. They are loaded, and let all keys pass.
     pub filters: u64,
 }
@@ -103,7 +103,7 @@ pub fn load(
     load_unchanged(engine, path, keeps_expired, None, report_progress)
 }
 
-/// Like [`load`], without the keys that have changed since the file was written.
+/// Like [`load`], without the cached keys that may have changed since the file was written.
 ///
 /// # Errors
 ///
@@ -365,7 +365,7 @@ impl SnapshotLoader {
         }
     }
 
-    /// Whether an entry must not be loaded, as it may have changed since the file was written.
+    /// Whether an entry must not be loaded, as its key is cached and may have changed since the file was written.
     fn leaves_out(&mut self, engine: &Engine, db: usize, entry: &RdbEntry, metadata: &mut EntryMetadata) -> bool {
         let Some(changes) = &self.changes else { return false };
         if entry.guard().is_some() && !changes.lane.has_database(db) {
@@ -377,8 +377,10 @@ impl SnapshotLoader {
         }
         match changes.age_of(db, entry, metadata) {
             EntryAge::Current => return false,
+            // The filter of a flushed database would deny the keys that were added since.
+            _ if entry.guard().is_none() && marks::retention_of(engine, entry) == Retention::Kept => return false,
             EntryAge::Outdated => self.left_out.outdated += 1,
-            EntryAge::Unbounded => self.left_out.unbounded += 1,
+            EntryAge::Unproven => self.left_out.unproven += 1,
         }
         if let Some(version) = metadata.date.and_then(|date| date.version()) {
             writes::removed(engine, db, engine.store.key(&entry.key), WriteCause::Eviction, version);

@@ -71,6 +71,7 @@ pub fn held_offset(engine: &Engine) -> Option<u64> {
     const LATEST: u64 = 1 << 62;
     if engine.replication.completeness() == Completeness::Corrected && !engine.loading.is_on() {
         // Only the marks of the former primary have all changes, so its data beats any that a replica has saved.
+        // Its kept keys are those of its snapshot, as in Redis Cluster.
         let view = engine.cluster.view();
         if view.is_outdated || view.topology.node(view.me).is_none() {
             return None;

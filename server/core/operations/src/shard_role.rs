@@ -141,7 +141,7 @@ impl ShardRole {
             self.keeps_data = false;
             let emptied = engine.barrier.run_exclusive(|| {
                 discard_data(engine);
-                saving::flush::empty_files(engine)
+                saving::flush::empty_snapshot(engine)
             });
             tracing::warn!(
                 "this node discarded its keys, as other shards have taken over its slots (cluster-abandon-after)"

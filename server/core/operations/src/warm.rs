@@ -2,7 +2,8 @@
 //! (`pipeline::preload`).
 //!
 //! The list is an RDB file with the hottest keys first. It is loaded by a primary without replicas, which has no better
-//! source. Keys that have changed since the list or the snapshot was written have [`marks`], and are loaded from neither.
+//! source. A cached key is loaded from the list or the snapshot only if the [`marks`] prove it unchanged. Kept keys all come
+//! from the snapshot, so that they fit together.
 //!
 //! One thread writes and loads lists. With `warm no` there is no such thread, and there are no marks.
 

@@ -3,6 +3,9 @@
 //! Only keys without a change mark are loaded, so a value in the list is the key's present one. That covers the changes
 //! before the stop, and those that clients make meanwhile.
 //!
+//! Kept keys come from the snapshot alone: mixed with later ones, a job could be in neither of two queues. Only a node that
+//! has no snapshots takes them from the list.
+//!
 //! A key that is not loaded gets a mark. The node does not notice all changes to a key that it lacks, and the list may be
 //! loaded again after the next crash.
 
@@ -18,7 +21,7 @@ use larder_operations::warm::{self, list};
 use larder_persist::rdb::file::{FileReader, RdbEntry, RdbEvent};
 use larder_persist::rdb::file_write::EntryMetadata;
 use larder_persist::rdb::{self, RdbValue};
-use larder_store::{AccessContext, Key};
+use larder_store::{AccessContext, Key, Retention};
 use larder_types::object::Object;
 use std::fs::File;
 use std::io::{Read, Seek};
@@ -183,10 +186,7 @@ fn load(engine: &Engine, path: &Path) -> Result<(), PreloadError> {
     engine.warm.set_phase(WarmPhase::Loading);
     tracing::info!(keys = head.keys, "warming: loading the hottest keys");
     if changes.trust == MarkTrust::Doubtful {
-        tracing::warn!(
-            "only hot keys with a TTL are loaded, and their values may be out of date until it ends: the marks of later \
-             changes are incomplete, as after a crash of the machine"
-        );
+        tracing::warn!("no value of the list is loaded: the marks of later changes are lost, as after a reboot");
     }
     file.rewind().map_err(SnapshotLoadError::Unreadable)?;
     let mut batch = PreloadBatch { changes, entries: Vec::new(), bytes: 0 };
@@ -377,7 +377,9 @@ fn insert(
     };
     let is_replicated = engine.replication.records_writes();
     let is_invalid = engine.recent_invalidations.may_be_invalid(TOKEN_BEFORE_START, &entry.key, &tags);
-    let is_wanted = is_listed && !is_invalid && (is_portable || !is_replicated);
+    let has_snapshots = engine.warm.snapshot_s.load(Relaxed) > 0 || !engine.settings.save().is_empty();
+    let is_left_to_snapshot = has_snapshots && marks::retention_of(engine, &entry) == Retention::Kept;
+    let is_wanted = is_listed && !is_left_to_snapshot && !is_invalid && (is_portable || !is_replicated);
     let payload = (is_wanted && is_replicated).then(|| rdb::dump_for_replicas(&entry.value));
     let mut keys = engine.store.lock_one(place.stripe(), db, context);
     // Writes mark their keys under this lock.

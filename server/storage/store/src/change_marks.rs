@@ -1,20 +1,21 @@
 //! Change marks: which keys have changed since a file was written, in memory that outlives a killed process.
 //!
-//! The marks are a shared mapping of a small file. A write sets bits there before its reply is sent, without a system
+//! The marks are in [shared memory](MarksMemory). A write sets bits there before its reply is sent, without a system
 //! call, and the kernel keeps them whatever happens to the process.
 //!
-//! The file has [`LANES`] Bloom filters. Every change goes into all of them, and the owner clears one lane before it
+//! There are [`LANES`] Bloom filters. Every change goes into all of them, and the owner clears one lane before it
 //! writes a file. So a lane holds at least the changes that its file lacks. The lanes are interleaved, and all bits of a
 //! key are in one word, so that a mark touches one cache line.
 //!
 //! Tags, prefixes and databases are marked by their names, since the keys of a group are deleted later, if at all.
 
+mod memory;
+
+pub use memory::{FoundSegment, MarksMemory, SegmentOwner};
+
 use super::hash::KeyHasher;
 use super::stripe::DATABASES_MAX;
 use larder_base::key_shape;
-use memmap2::{MmapMut, MmapRaw};
-use std::fs::File;
-use std::io::{self, Seek, Write};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -28,8 +29,9 @@ const CELLS: usize = 1 << 17;
 /// One word of each lane.
 type MarkCell = [AtomicU64; LANES];
 
-const HEADER_BYTES: usize = 4096;
-const FILE_BYTES: usize = HEADER_BYTES + CELLS * size_of::<MarkCell>();
+/// The length of the header, and of the header with all marks.
+pub const HEADER_BYTES: usize = 4096;
+pub const IMAGE_BYTES: usize = HEADER_BYTES + CELLS * size_of::<MarkCell>();
 
 /// Longer prefixes are marked by this many bytes.
 const PREFIX_BYTES_MAX: usize = 59;
@@ -40,16 +42,22 @@ const SOME_STRINGS: u64 = 1 << 61;
 const SOME_DATABASE: u64 = 1 << 62;
 const EVERYTHING: u64 = 1 << 63;
 
-/// The start of the file. Its owner gives all public fields their meaning.
+/// What precedes the marks, in memory and in their file.
 #[repr(C)]
 pub struct MarksHeader {
     pub format: AtomicU64,
+    /// The seeds of the hasher that the marks go by, and its hash of a fixed text.
     pub hash_seeds: [AtomicU64; 2],
     pub hash_probe: AtomicU64,
+    /// In files of format 1, the boot of the machine in which a node had mapped the file; 0 after a clean stop.
     pub open_in_boot: AtomicU64,
+    /// Not 0 if the node may have been a replica when it last ran.
     pub is_of_replica: AtomicU64,
     pub lanes: [LaneHeader; LANES],
+    /// Tells the file from a copy of it.
     pub file_id: AtomicU64,
+    /// Tells the file from earlier ones with the same inode.
+    pub nonce: AtomicU64,
 }
 
 /// What the header has for each lane.
@@ -72,74 +80,25 @@ pub(super) enum MarkedGroup<'a> {
     Database,
 }
 
-/// The mapped file.
+/// The marks of one store.
 pub struct ChangeMarks {
-    map: MmapRaw,
+    memory: MarksMemory,
     hasher: KeyHasher,
     /// By physical database, the salt of its logical number, which is the one that files have.
     salts: [AtomicU64; DATABASES_MAX],
 }
 
 impl ChangeMarks {
-    /// Maps a file. One of another length is replaced by zeros.
-    ///
-    /// # Errors
-    ///
-    /// If it cannot be written or mapped.
-    pub fn map(mut file: &File, hasher: KeyHasher) -> io::Result<ChangeMarks> {
-        if file.metadata()?.len() != FILE_BYTES as u64 {
-            // A write to a hole would end the process with SIGBUS once the disk is full.
-            file.set_len(0)?;
-            file.rewind()?;
-            for _ in 0..FILE_BYTES / HEADER_BYTES {
-                file.write_all(&[0; HEADER_BYTES])?;
-            }
-        }
-        Ok(ChangeMarks::new(MmapRaw::map_raw(file)?, hasher))
+    pub fn new(memory: MarksMemory, hasher: KeyHasher) -> ChangeMarks {
+        ChangeMarks { memory, hasher, salts: std::array::from_fn(|db| AtomicU64::new(salt(db))) }
     }
 
-    /// Marks that end with the process.
-    ///
-    /// # Errors
-    ///
-    /// If there is no memory for them.
-    pub fn in_memory(hasher: KeyHasher) -> io::Result<ChangeMarks> {
-        Ok(ChangeMarks::new(MmapMut::map_anon(FILE_BYTES)?.into(), hasher))
-    }
-
-    fn new(map: MmapRaw, hasher: KeyHasher) -> ChangeMarks {
-        assert_eq!(map.len(), FILE_BYTES, "the file keeps its length while its owner holds the lock");
-        ChangeMarks { map, hasher, salts: std::array::from_fn(|db| AtomicU64::new(salt(db))) }
+    pub fn memory(&self) -> &MarksMemory {
+        &self.memory
     }
 
     pub fn header(&self) -> &MarksHeader {
-        // SAFETY: the mapping is aligned to a page, longer than the header, and only accessed through atomics, for which
-        // all bit patterns are valid.
-        unsafe { &*self.map.as_ptr().cast() }
-    }
-
-    #[inline(always)]
-    fn cells(&self) -> &[MarkCell; CELLS] {
-        // SAFETY: as for the header. The mapping has `FILE_BYTES`.
-        unsafe { &*self.map.as_ptr().add(HEADER_BYTES).cast() }
-    }
-
-    /// Waits until the header is on disk.
-    ///
-    /// # Errors
-    ///
-    /// That of the disk.
-    pub fn sync_header(&self) -> io::Result<()> {
-        self.map.flush_range(0, HEADER_BYTES)
-    }
-
-    /// Waits until all marks are on disk.
-    ///
-    /// # Errors
-    ///
-    /// That of the disk.
-    pub fn sync(&self) -> io::Result<()> {
-        self.map.flush()
+        self.memory.header()
     }
 
     pub fn lane(self: &Arc<ChangeMarks>, number: usize) -> MarkLane {
@@ -198,7 +157,7 @@ impl ChangeMarks {
     #[inline(always)]
     fn locate(&self, hash: u64) -> (&MarkCell, u64) {
         let bits = 1 << (hash % 64) | 1 << ((hash >> 6) % 64) | 1 << ((hash >> 12) % 64);
-        (&self.cells()[(hash >> (u64::BITS - CELLS.ilog2())) as usize], bits)
+        (&self.memory.cells()[(hash >> (u64::BITS - CELLS.ilog2())) as usize], bits)
     }
 }
 
@@ -222,12 +181,15 @@ impl MarkLane {
     /// Forgets all changes. Whatever is read from the store afterwards includes them.
     pub fn clear(&self) {
         self.header().groups.store(0, Relaxed);
-        for cell in self.marks.cells() {
-            // A page that is not written needs no write-back.
-            if cell[self.number].load(Relaxed) != 0 {
-                cell[self.number].store(0, Relaxed);
-            }
+        for cell in self.marks.memory.cells() {
+            cell[self.number].store(0, Relaxed);
         }
+    }
+
+    /// Whether nothing has changed.
+    pub fn is_empty(&self) -> bool {
+        self.header().groups.load(Relaxed) == 0
+            && self.marks.memory.cells().iter().all(|cell| cell[self.number].load(Relaxed) == 0)
     }
 
     /// Makes all keys count as changed, in this lane only.

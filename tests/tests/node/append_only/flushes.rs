@@ -87,15 +87,17 @@ fn append_only_files_that_were_turned_off_lose_their_keys() {
 }
 
 #[test]
-fn the_list_of_hot_keys_is_gone_before_the_reply() {
-    let mut node = Node::start_with(&[("--warm", "yes")]);
-    let list = node.folder().join("hot.rdb");
+fn the_list_of_hot_keys_brings_no_flushed_key_back() {
+    const WARM: [(&str, &str); 1] = [("--warm", "yes")];
+    let launch = Launch::new();
+    let mut node = start_in(launch.folder(), &WARM);
     for flush in FLUSHES {
-        node.check("SET a 1", "OK");
-        node.call("CACHE.WARM NOW");
-        assert!(list.exists());
+        node.check("SET a value", "OK");
+        node.check_matches("CACHE.WARM NOW", "*\"list-keys\", 1,*");
         flush(&mut node);
-        assert!(!list.exists());
+        restart(launch.folder(), &mut node, &WARM);
+        wait_until("the list is loaded or refused", || node.info("larder_warm_state").as_deref() == Some("on"));
+        node.check("DBSIZE", "0");
     }
 }
 

@@ -3,7 +3,9 @@
 use super::*;
 use larder_engine::context::{Done, Wait};
 use larder_engine::session::Pending;
+use larder_engine::warm::PINNED_MAX;
 use larder_operations::warm;
+use std::collections::HashSet;
 
 pub const WARM: Command = Command {
     name: "CACHE.WARM",
@@ -15,7 +17,7 @@ pub const WARM: Command = Command {
         Command {
             name: "KEYS",
             run: keys,
-            summary: "Puts keys first in the list of the hottest keys, so that they are loaded first after a start. Returns how many of them exist.",
+            summary: "Puts keys first in the list of the hottest keys, so that they are loaded first after a start. It takes the first 10,000 different keys, and returns how many of those exist.",
             complexity: "O(N) for N keys",
             args: &[key("key", KeyAccess::Read).many()],
             flags: Flags::READONLY,
@@ -45,14 +47,17 @@ const POLL_MS: u64 = 5;
 
 fn keys(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     warm::check_keeps_list(cx.engine, false).map_err(list_error)?;
-    let (mut names, mut are_there) = (Vec::new(), 0);
-    while !args.is_empty() {
+    let mut named = HashSet::new();
+    let mut existing = 0;
+    let mut pinned = cx.engine.warm.pinned.lock();
+    while !args.is_empty() && named.len() < PINNED_MAX {
         let key = args.key()?;
-        are_there += i64::from(cx.store.peek(key).is_some());
-        names.push(Box::from(key.bytes));
+        if named.insert(key.bytes) {
+            existing += i64::from(cx.store.peek(key).is_some());
+            pinned.pin(cx.session.db, key.bytes);
+        }
     }
-    cx.engine.warm.pin(cx.session.db, names.into_iter());
-    cx.reply.int(are_there);
+    cx.reply.int(existing);
     REPLIED
 }
 

@@ -20,7 +20,7 @@ pub enum Completeness {
     Unknown,
     /// The files are of an earlier version, or were synced before each reply.
     Assumed,
-    /// Some may be missing, but change marks have kept out all that they would have replaced.
+    /// Some may be missing, but change marks have kept out all cached keys that they would have replaced.
     Corrected,
     Complete,
 }

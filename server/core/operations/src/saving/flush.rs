@@ -1,19 +1,18 @@
 //! Removes flushed keys from the files that a start reads, so that they do not return after a crash.
 //!
-//! * The list of hot keys is deleted.
+//! * The list of hot keys needs nothing here. The flush has left change marks, and the list's thread deletes the file.
 //! * The append-only file records the flush like any write. Only the reply waits for its sync.
 //! * Once no database has keys, the snapshot is replaced by one with functions and rules alone. That takes constant time, and
 //!   happens only if the file has keys. While other databases have keys, it would take a complete snapshot, which is left
 //!   to the save points, as in Redis.
 
 use crate::snapshot::{file_metadata, push_libraries, push_record};
-use crate::warm::list;
 use crate::{aof, rules};
 use larder_base::files::{self, FileIoError};
+use larder_engine::Engine;
 use larder_engine::clients::Client;
 use larder_engine::feature::RecordPlace;
 use larder_engine::saving::file;
-use larder_engine::{Engine, warm};
 use larder_persist::rdb::file::{FileReader, RdbEvent};
 use larder_persist::rdb::{RdbLimits, RdbVersion, file_write};
 use larder_request::error_reply::ErrorReply;
@@ -40,11 +39,11 @@ pub fn update_files(engine: &Engine, client: &Client, strings_of: Option<usize>)
         return Ok(());
     }
     engine.replication.hold_flush_reply(client);
-    let mut result = list::remove_after_flush(engine, Path::new(warm::FILE));
+    let mut result = Ok(());
     // Flushed strings count as keys until the sweep has deleted them.
     let emptied = strings_of.filter(|_| !engine.store.has_collections());
     if !engine.store.has_keys_beside(emptied) {
-        result = result.and(empty_snapshot(engine)).and(aof::flush_inactive_files(engine));
+        result = empty_snapshot(engine).and(aof::flush_inactive_files(engine));
     }
     match result {
         Ok(()) => Ok(()),
@@ -62,19 +61,15 @@ pub fn update_files(engine: &Engine, client: &Client, strings_of: Option<usize>)
     }
 }
 
-/// Removes all keys from the files of a node in a cluster, after it has flushed all databases. The caller holds the barrier.
-pub(crate) fn empty_files(engine: &Engine) -> Result<(), FileIoError> {
-    list::remove_after_flush(engine, Path::new(warm::FILE)).and(empty_snapshot(engine))
-}
-
 /// Whether a write has failed because the operator lets the node only read its files.
 fn is_kept_read_only(engine: &Engine, error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem)
         && (engine.settings.save().is_empty() || engine.saves.file_locks.is_read_only())
 }
 
-/// Replaces the snapshot by one without keys if it has any, and outdates the one that is being written.
-fn empty_snapshot(engine: &Engine) -> Result<(), FileIoError> {
+/// Replaces the snapshot by one without keys if it has any, and outdates the one that is being written. The caller holds
+/// the barrier.
+pub(crate) fn empty_snapshot(engine: &Engine) -> Result<(), FileIoError> {
     engine.saves.flushes.fetch_add(1, Relaxed);
     let replacing = engine.saves.replacing.lock();
     let path = PathBuf::from(&engine.settings.dbfilename());

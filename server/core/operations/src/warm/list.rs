@@ -3,7 +3,7 @@
 
 use super::marks::{self, MarkedFile};
 use crate::snapshot::file_metadata;
-use larder_base::files::{self, FileIoError};
+use larder_base::files::FileIoError;
 use larder_engine::Engine;
 use larder_engine::warm::ListSummary;
 use larder_observe::process::{self, CpuScope};
@@ -62,22 +62,6 @@ pub fn remove(path: &Path, reason: &str) {
         Ok(()) => tracing::info!(%file, "deleted the list of hot keys: {reason}"),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => tracing::warn!(%file, %error, "cannot delete the list of hot keys"),
-    }
-}
-
-/// Deletes the list durably after a flush. The caller holds the barrier.
-///
-/// # Errors
-///
-/// What failed.
-pub(crate) fn remove_after_flush(engine: &Engine, path: &Path) -> Result<(), FileIoError> {
-    if !engine.warm.is_on() || Path::new(&engine.settings.dbfilename()) == path {
-        return Ok(());
-    }
-    let _replacing = engine.warm.replacing.lock();
-    match fs::remove_file(path).and_then(|()| files::sync_folder(files::folder_of(path))) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(FileIoError::new("cannot remove", path)(error)),
-        _ => Ok(()),
     }
 }
 
@@ -152,13 +136,8 @@ fn choose_and_write(engine: &Engine, path: &Path, mut pace: ListPace) -> Result<
     let is_current =
         || flushes == engine.warm.flushes.load(Relaxed) && super::check_keeps_list(engine, !is_background).is_ok();
     let is_changed = || io::Error::other("the data was replaced meanwhile");
-    let mut replacing = None;
-    let written = marks::replace_file(engine, MarkedFile::List, (path, &temporary), true, write, || {
-        replacing = Some(engine.warm.replacing.lock());
-        is_current().then_some(()).ok_or_else(is_changed)
-    });
-    drop(replacing);
-    written.map_err(KeyListError::File)
+    let ready = || is_current().then_some(()).ok_or_else(is_changed);
+    marks::replace_file(engine, MarkedFile::List, (path, &temporary), true, write, ready).map_err(KeyListError::File)
 }
 
 /// Whether the key's rule allows it in the list. The list cannot tell which shared keys were deleted elsewhere.
@@ -189,7 +168,7 @@ fn choose(engine: &Engine, keys_max: usize, bytes_max: u64, pace: &mut ListPace)
             pace.rest(engine)?;
         }
     }
-    let pinned = engine.warm.pinned.lock().clone();
+    let pinned = engine.warm.pinned.lock().to_vec();
     for (db, key) in &pinned {
         let _pass = engine.barrier.enter(engine.warm_thread_index());
         engine.store.offer_hottest(*db, key, list_context(engine), &mut hottest);

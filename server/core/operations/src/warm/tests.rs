@@ -2,11 +2,11 @@
 
 use super::{list, *};
 use crate::{roles, snapshot};
-use larder_engine::warm::{ListSummary, MARKS_FILE};
+use larder_engine::warm::{ListSummary, MARKS_FILE, PINNED_MAX};
 use larder_pipeline::preload;
 use larder_pipeline::testing::TestClient;
 use larder_store::StoreOptions;
-use larder_store::change_marks::MarksHeader;
+use larder_store::change_marks::MarksMemory;
 use std::fs;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicUsize;
@@ -82,15 +82,14 @@ fn killed_after(before: &[&str], after: &[&str]) -> Place {
     place
 }
 
-/// Makes the marks look like those of an earlier boot of the machine.
+/// Removes the shared memory of a folder, as a reboot does.
 fn reboot(place: &Place) {
-    let path = place.folder().join(MARKS_FILE);
-    let mut bytes = fs::read(&path).unwrap();
-    let boot = std::mem::offset_of!(MarksHeader, open_in_boot);
-    if bytes[boot..boot + 8] != [0; 8] {
-        bytes[boot] ^= 1;
+    let folder = format!("{}\0", fs::canonicalize(place.folder()).unwrap().display());
+    for found in MarksMemory::find_segments() {
+        if folder.bytes().zip(&found.memory.owner().folder).all(|(byte, saved)| byte == saved.load(Relaxed)) {
+            found.memory.remove();
+        }
     }
-    fs::write(&path, bytes).unwrap();
 }
 
 fn load(client: &TestClient, place: &Place) -> String {
@@ -194,6 +193,7 @@ fn a_write_that_finds_no_key_keeps_the_list_from_loading_it() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
 fn a_key_that_was_not_loaded_does_not_return_after_the_next_kill() {
     let place = killed_after(&["SADD tokens a", "SET b 1"], &[]);
     let mut client = waiting(&place, &[WARM]);
@@ -206,7 +206,7 @@ fn a_key_that_was_not_loaded_does_not_return_after_the_next_kill() {
 }
 
 #[test]
-fn without_trusted_marks_only_keys_with_a_ttl_are_loaded() {
+fn without_trusted_marks_no_value_of_the_list_is_loaded() {
     let lose_marks = |place: &Place| fs::remove_file(place.folder().join(MARKS_FILE)).unwrap();
     let cut_marks = |place: &Place| fs::write(place.folder().join(MARKS_FILE), b"LRDMARK1").unwrap();
     for doubt in [reboot, lose_marks, cut_marks] {
@@ -215,7 +215,7 @@ fn without_trusted_marks_only_keys_with_a_ttl_are_loaded() {
         for _ in 0..2 {
             let mut client = waiting(&place, &[WARM]);
             assert_eq!(load(&client, &place), "done");
-            client.check("KEYS *", "*1 $7 bounded");
+            client.check("DBSIZE", ":0");
         }
     }
 }
@@ -227,7 +227,7 @@ fn marks_that_were_closed_outlast_a_reboot() {
     client.run("MSET a old b old");
     list::write(&client.node, &place.0, false);
     client.run("DEL a");
-    marks::close(&client.node);
+    marks::close(&client.node, place.folder());
     reboot(&place);
     let mut client = waiting(&place, &[WARM]);
     assert_eq!(load(&client, &place), "done");
@@ -381,6 +381,24 @@ fn the_list_is_limited_and_starts_with_pinned_keys() {
     assert_eq!(load(&other, &place), "done");
     other.check("MGET a b c d", "*4 $-1 $-1 $1 3 $1 4");
     assert_eq!(result(&client, "pinned"), "3");
+}
+
+#[test]
+fn the_reply_counts_only_keys_that_are_pinned() {
+    let mut client = client(&[WARM]);
+    let names: Vec<String> = (0..2 * PINNED_MAX).map(|number| format!("k{number}")).collect();
+    for name in &names {
+        client.call(&[b"SET", name.as_bytes(), b"v"]);
+    }
+    client.check("CACHE.WARM KEYS k0 k0 k1", ":2");
+    let mut words: Vec<&[u8]> = vec![b"CACHE.WARM", b"KEYS"];
+    words.extend(names.iter().map(String::as_bytes));
+    assert_eq!(client.call(&words), format!(":{PINNED_MAX}\r\n").as_bytes());
+    // Naming a key again keeps it, so the next oldest makes room.
+    client.check("CACHE.WARM KEYS k0 new", ":1");
+    let pinned = client.node.warm.pinned.lock().to_vec();
+    assert_eq!(pinned.len(), PINNED_MAX);
+    assert_eq!([0, PINNED_MAX - 2, PINNED_MAX - 1].map(|at| &pinned[at].1[..]), [&b"k2"[..], b"k0", b"new"]);
 }
 
 #[test]

@@ -13,7 +13,7 @@ fn marked_store() -> (Store, MarkLane) {
             change(&store, db, name, |keys, key| keys.set(key, NewValue::Set(b"old"), None));
         }
     }
-    let marks = Arc::new(ChangeMarks::in_memory(store.hasher()).unwrap());
+    let marks = Arc::new(ChangeMarks::new(MarksMemory::private(), store.hasher()));
     store.set_marks(marks.clone());
     store.start_marking();
     (store, marks.lane(2))
@@ -108,7 +108,7 @@ fn marks_continue_after_a_flush_and_follow_swapped_databases() {
 fn evicted_keys_are_marked() {
     let options = StoreOptions { memory_max: 2 << 20, ..StoreOptions::default() };
     let store = Store::with_hasher(options, KeyHasher::seeded(1));
-    let marks = Arc::new(ChangeMarks::in_memory(store.hasher()).unwrap());
+    let marks = Arc::new(ChangeMarks::new(MarksMemory::private(), store.hasher()));
     store.set_marks(marks.clone());
     store.start_marking();
     let fill = |prefix: &str, count: usize| {
@@ -127,6 +127,26 @@ fn evicted_keys_are_marked() {
         });
     }
     assert!(evicted > 0);
+}
+
+#[test]
+#[cfg(all(target_os = "linux", not(miri)))]
+fn a_segment_outlives_its_user_and_stays_usable_when_it_is_removed() {
+    let name = larder_base::hash::random_seeds()[0];
+    let find = || {
+        let mut found = MarksMemory::find_segments().into_iter().map(|segment| segment.memory);
+        found.find(|memory| memory.owner().record_id.load(Relaxed) == name)
+    };
+    let memory = MarksMemory::shared().unwrap();
+    memory.owner().record_id.store(name, Relaxed);
+    memory.cells()[CELLS - 1][LANES - 1].store(7, Relaxed);
+    drop(memory);
+    let memory = find().expect("the segment is still there");
+    memory.remove();
+    assert!(find().is_none());
+    let copy = MarksMemory::private();
+    copy.fill(&memory.image(IMAGE_BYTES));
+    assert_eq!(copy.cells()[CELLS - 1][LANES - 1].load(Relaxed), 7);
 }
 
 #[test]

@@ -259,12 +259,8 @@ impl<'a> Worker<'a> {
         if let (Some((before, seen_at)), Some(now)) = (self.counter, counted)
             && now != before + 1
         {
-            // A crash may lose the counter, but brings no earlier value back.
-            if now == 1 {
-                self.note_miss("visits", seen_at);
-            } else {
-                self.note_stale(format!("the counter is {now} after {before}"));
-            }
+            // A counter is kept, so a crash takes it back to a snapshot. Nothing else may.
+            self.note_miss(&format!("visits, which is {now} after {before}"), seen_at);
         }
         self.counter = counted.map(|now| (now, crashes));
     }
