@@ -21,6 +21,9 @@ use std::path::{Path, PathBuf};
 const CLUSTER_FOLDER: &str = "cluster";
 const LOG_FOLDER: &str = "log";
 
+/// The secret in `cluster-configs` and the README.
+const PUBLISHED_SECRET: &str = "change this for more than one machine";
+
 /// Why a node cannot take part in its cluster. The text says what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum MembershipError {
@@ -29,6 +32,12 @@ pub enum MembershipError {
          random string on all nodes"
     )]
     NoSecret,
+    #[error(
+        "cluster-secret is the published one of the examples, which lets anyone join and read all keys, and other \
+         machines can reach this node: set cluster-secret to the same long random string on all nodes, or bind to \
+         127.0.0.1"
+    )]
+    PublishedSecret,
     /// The setting `replicaof` is in use.
     #[error("replicaof cannot be used in a cluster, which assigns replicas itself")]
     ReplicaOf,
@@ -83,6 +92,9 @@ impl Membership {
         let is_local = config.bind.iter().all(|address| address.ip.is_loopback());
         if config.cluster_secret.is_empty() && !is_local {
             return Err(MembershipError::NoSecret);
+        }
+        if config.cluster_secret == PUBLISHED_SECRET && !is_local {
+            return Err(MembershipError::PublishedSecret);
         }
         if config.primary().is_some() {
             return Err(MembershipError::ReplicaOf);
