@@ -58,7 +58,9 @@ def cluster(stack, tmp_path):
     nodes = [Node(tmp_path / f"shard-{number}", *flags, is_cluster=True) for number in range(3)]
     for node in nodes:
         node.flags += ["--cluster-nodes", " ".join(founder.bus for founder in nodes)]
-        stack.enter_context(node)
+        # A founder answers no client until the others run.
+        node.spawn()
+        stack.callback(node.kill)
 
     def owners(node):
         with redis.Redis(host=HOST, port=node.port, protocol=2) as client:

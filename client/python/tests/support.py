@@ -106,9 +106,12 @@ class Node:
         self.reservations.append(reservation)
         return reservation.getsockname()[1]
 
-    def start(self, kind=None):
+    def spawn(self, kind=None):
         command = [os.environ[f"TEST_{kind or self.kind}"], *map(str, self.flags)]
         self.process = subprocess.Popen(command, cwd=self.folder)
+
+    def start(self, kind=None):
+        self.spawn(kind)
         try:
             until(self.client.ping)
         except BaseException:

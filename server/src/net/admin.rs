@@ -200,6 +200,12 @@ impl AdminServer {
                 reply.headers_mut().insert(header::ALLOW, HeaderValue::from_static(methods));
                 reply
             }
+            Ok(_)
+                if self.engine.cluster.joining.is_waiting()
+                    && !matches!(resource, Some(Resource::Live | Resource::Ready)) =>
+            {
+                text_reply(StatusCode::SERVICE_UNAVAILABLE, "the node has not joined a cluster yet\n")
+            }
             Ok(names) => match resource {
                 Some(resource) => self.reply(resource, request, names).await,
                 None => text_reply(

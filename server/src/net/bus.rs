@@ -4,6 +4,7 @@
 //! writes the log and installs topologies as the control plane asks.
 
 mod abandonment;
+mod admission;
 mod inheritance;
 mod leases;
 mod link;
@@ -23,6 +24,7 @@ use larder_cluster::control_plane::AnnouncedVersion;
 use larder_cluster::control_plane::{ControlError, ControlOutput, ControlPlane, ControlRequest, LocalNode, TICK};
 use larder_cluster::id::Id;
 use larder_cluster::identity::NodeIdentity;
+use larder_cluster::join_request::NodeProfile;
 use larder_cluster::joining::{JoinAttempt, JoinStep};
 use larder_cluster::orchestrator::OrchestratorSettings;
 use larder_cluster::slot_ranges::SlotRanges;
@@ -31,6 +33,7 @@ use larder_cluster::version::ProtocolVersion;
 use larder_engine::Engine;
 use larder_engine::cluster::{ClusterRequest, ClusterRequestError, ClusterView};
 use larder_operations::shard_role::{HandoverStep, ShardRole};
+use larder_operations::users::shared;
 use larder_operations::{notifications, roles, topology};
 use leases::LeaseKeeper;
 use link::{DialTarget, LinkCloseReason, LinkDirection, LinkEvent};
@@ -90,6 +93,13 @@ pub struct BusOptions {
     pub recovered_log: Option<(Journal<LockedFolder>, RecoveredLog)>,
     /// Whether the node keeps the data that it has loaded.
     pub keeps_data: bool,
+}
+
+impl BusOptions {
+    /// Whether the node is about to found a cluster by itself, whose users are therefore its own.
+    pub fn founds_alone(&self) -> bool {
+        self.recovered_log.is_none() && self.founder_position == Some((1, 1))
+    }
 }
 
 /// Why the node cannot take part in its cluster.
@@ -213,6 +223,10 @@ struct Bus {
     membership: MembershipState,
     /// The policies that a member has sent while this node is joining.
     offered_policies: Option<String>,
+    /// On a witness, the profile and the policies that a node with data has sent last.
+    data_node_profile: Option<(NodeProfile, String)>,
+    /// Whether the log has said where the cluster's users differ from the configured ones.
+    has_reported_users: bool,
     /// This node's ports at the last tick.
     announced_ports: Option<AnnouncedPorts>,
     shard_role: ShardRole,
@@ -260,6 +274,7 @@ impl Bus {
     fn new(engine: Arc<Engine>, options: BusOptions, keeper: Arc<LeaseKeeper>) -> Result<Bus, BusError> {
         let founding_nodes = options.founder_position.map_or(1, |(_, nodes)| nodes as u64);
         let settings = OrchestratorSettings { founding_nodes, ..OrchestratorSettings::default() };
+        let operator = OperatorRequests::new(options.founds_alone());
         let membership = match (options.recovered_log, options.identity.membership) {
             (Some(recovered_log), Some((_, number))) => {
                 let me = LocalNode { node: options.identity.node, number, facts: options.facts.clone() };
@@ -272,9 +287,6 @@ impl Bus {
                 options.founder_position,
             ))),
         };
-        let founds_alone =
-            matches!(membership, MembershipState::Joining(_)) && options.founder_position == Some((1, 1));
-        let operator = OperatorRequests::new(founds_alone);
         Ok(Bus {
             engine,
             facts: options.facts,
@@ -289,6 +301,8 @@ impl Bus {
             settings,
             membership,
             offered_policies: None,
+            data_node_profile: None,
+            has_reported_users: false,
             announced_ports: None,
             shard_role: ShardRole::new(options.keeps_data),
             may_leave_at: None,
@@ -481,11 +495,11 @@ impl Bus {
         let Some(peer) = self.links.get(&link).map(|link| link.peer) else { return };
         let now = self.now();
         self.note_leader_contact(now, &message);
+        let Some(message) = self.handle_admission_message(now, peer.node, message) else { return };
         let Some(message) = self.handle_meeting_message(now, peer, message) else { return };
         if let Message::Ports { ports, is_request } = message {
             return self.receive_ports(peer, ports, is_request);
         }
-        self.offer_policies(peer.node, &message);
         match &mut self.membership {
             MembershipState::Joined(control) => {
                 control
@@ -563,6 +577,7 @@ impl Bus {
                 self.watch_for_leader(now, knows_leader);
                 self.continue_recovery(now);
                 self.tick_abandonment(now);
+                self.tick_admission(now);
                 self.serve_operator(now)?;
                 if self.ticks.is_multiple_of(HEALTH_TICKS) {
                     self.publish_health(now);
@@ -588,7 +603,7 @@ impl Bus {
         let refusal = attempt.take_refusal();
         match attempt.next(now) {
             JoinStep::Wait => {}
-            JoinStep::Ask { node, change } => self.ask_to_join(node, change),
+            JoinStep::Ask { node, change } => self.ask_to_join(node, 1, change),
             JoinStep::Found => {
                 let cluster = Id::new(random());
                 let topology = self.first_topology(cluster).map_err(BusError::Topology)?;
@@ -605,6 +620,7 @@ impl Bus {
         }
         if let Some(refusal) = refusal {
             self.warn(format!("the cluster does not let this node join: {refusal}"));
+            self.engine.cluster.joining.set_own_refusal(refusal);
         }
         self.warn_while_joining(now);
         Ok(())
@@ -660,6 +676,12 @@ impl Bus {
         } else {
             let found = TopologyChange::FoundCluster { cluster, first: 1, replicas_wanted: self.replicas };
             topology.apply(1, &found)?;
+        }
+        // After a reset, the node keeps the users of its former cluster.
+        let mut users = shared::own_edits(&self.engine, &topology);
+        users.extend(shared::applied(&self.engine));
+        for (name, rules) in users {
+            topology.apply(1, &TopologyChange::SetUser { name, rules })?;
         }
         Ok(topology)
     }
@@ -753,6 +775,7 @@ impl Bus {
             engine.announce(larder_engine::feature::NodeEvent::RoleSettled);
             view
         });
+        self.end_wait_for_users(&view);
         if view.is_primary
             && !engine.cluster.holds_lease(&view)
             && let MembershipState::Joined(control) = &mut self.membership

@@ -94,6 +94,8 @@ pub enum ConnectionRefusal {
     TooManyClients,
     /// The client is on another machine, and protected mode is on.
     Protected,
+    /// The node lacks the users of its cluster.
+    NotJoined,
 }
 
 impl ConnectionRefusal {
@@ -104,6 +106,12 @@ impl ConnectionRefusal {
             (_, ClientProtocol::RedisTls) => b"",
             (ConnectionRefusal::TooManyClients, ClientProtocol::Redis) => b"-ERR max number of clients reached\r\n",
             (ConnectionRefusal::TooManyClients, ClientProtocol::Memcached) => b"ERROR Too many open connections\r\n",
+            (ConnectionRefusal::NotJoined, ClientProtocol::Redis) => {
+                b"-LOADING the node has not joined a cluster yet; its log says what it waits for\r\n"
+            }
+            (ConnectionRefusal::NotJoined, ClientProtocol::Memcached) => {
+                b"SERVER_ERROR the node has not joined a cluster yet\r\n"
+            }
             (ConnectionRefusal::Protected, ClientProtocol::Redis) => DENIED,
             (ConnectionRefusal::Protected, ClientProtocol::Memcached) => {
                 b"SERVER_ERROR protected mode: without a password, connections are only accepted from this machine. \

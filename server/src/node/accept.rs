@@ -28,6 +28,9 @@ const ACCEPTS_WHILE_BLOCKED_MAX: usize = 128;
 /// How long clients get for their last replies if earlier waits have used up `shutdown-timeout`.
 const LAST_REPLIES_WAIT: Duration = Duration::from_secs(1);
 
+/// How long after its start a node that is joining a cluster leaves new connections queued, instead of refusing them.
+const JOIN_AWAITED_MAX: Duration = Duration::from_secs(3);
+
 /// What is needed to accept connections for the workers.
 pub(super) struct WorkerLinks {
     /// Pass connections to each worker.
@@ -187,6 +190,9 @@ async fn accept(
     protocol: ClientProtocol,
     workers: Vec<UnboundedSender<ConnectionHandoff>>,
 ) {
+    while engine.cluster.joining.is_waiting() && engine.cluster.now() < JOIN_AWAITED_MAX {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
     loop {
         match acceptor.accept_detached().await {
             Some((stream, peer)) => admit(&engine, acceptor.listener(), stream, peer, protocol, &workers),

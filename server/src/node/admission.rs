@@ -33,8 +33,14 @@ pub(super) fn admit(
     };
     let Some(local) = local else { return };
     if let Some(refusal) = refusal(engine, &peer, stream.descriptor()) {
+        let text = match (refusal, protocol, engine.cluster.joining.own_refusal()) {
+            (ConnectionRefusal::NotJoined, ClientProtocol::Redis, Some(reason)) => {
+                format!("-LOADING the node has not joined a cluster yet: {reason}\r\n").into_bytes()
+            }
+            _ => refusal.text(protocol).to_vec(),
+        };
         // The socket's buffer is empty, so this does not block. If the peer is gone, the text does not matter.
-        let _ = stream.write_now(refusal.text(protocol));
+        let _ = stream.write_now(&text);
     } else if listener.configure(&stream, engine.admission().keepalive_s).is_ok() {
         assign_to_worker(engine, stream, (peer, local), protocol, workers);
     }
@@ -42,6 +48,9 @@ pub(super) fn admit(
 
 /// Why a peer may not connect. `None` if it may.
 pub(super) fn refusal(engine: &Engine, peer: &Endpoint, descriptor: i32) -> Option<ConnectionRefusal> {
+    if engine.cluster.joining.is_waiting() {
+        return Some(ConnectionRefusal::NotJoined);
+    }
     let rules = engine.admission();
     // At the limit, a client that has not logged in for some time is disconnected in favor of a new one.
     let frees_place = || rules.needs_login && engine.clients.disconnect_unauthenticated(engine.clock.now_ms());

@@ -126,6 +126,7 @@ impl ThreadPlan {
         breakpoint: Arc<SlotMoveBreakpoint>,
     ) -> io::Result<()> {
         engine.cluster.set_secret(&options.secret);
+        engine.cluster.joining.set_waiting(!options.founds_alone());
         let requests = bus::queue_requests(engine);
         let links = PendingRuntime::new(LOOKUP_THREAD)?;
         let runtime = PendingRuntime::new(LOOKUP_THREAD)?;

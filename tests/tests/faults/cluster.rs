@@ -14,6 +14,7 @@
 //! `LARDER_TEST_LONG=1` do clients write at full speed, and do all nodes have the server's default timeouts.
 
 mod abandonment;
+mod admission;
 mod append_only;
 mod availability;
 mod blocked;

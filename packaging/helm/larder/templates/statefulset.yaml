@@ -148,6 +148,11 @@ spec:
                   name: {{ index $source 0 }}
                   key: {{ index $source 1 }}
             {{- end }}
+            {{- if and $isCluster $adminPort }}
+            # `larder health` asks this port while the pod still has the cluster's previous password.
+            - name: LARDER_ADMIN_PORT
+              value: "{{ $adminPort }}"
+            {{- end }}
             {{- if hasKey $secrets "user" }}
             - name: LARDER_CONFIG
               value: /run/larder/settings/users.toml

@@ -338,7 +338,13 @@ impl<D: Disk> ControlPlane<D> {
             }
             Message::StopImpact(stop_impact) => self.stop_impact = Some(stop_impact),
             // The shell handles these. They concern the membership itself, or must not wait for the disk.
-            Message::Invite { .. } | Message::Policies(_) | Message::Ports { .. } | Message::Lease(_) => {}
+            Message::Invite { .. }
+            | Message::Policies(_)
+            | Message::Ports { .. }
+            | Message::Lease(_)
+            | Message::Join(_)
+            | Message::JoinRefused { .. }
+            | Message::Profile { .. } => {}
         }
         Ok(())
     }

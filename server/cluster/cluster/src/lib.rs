@@ -10,6 +10,7 @@ pub mod control_plane;
 pub mod id;
 pub mod identity;
 pub mod in_sync;
+pub mod join_request;
 pub mod joining;
 pub mod meeting;
 pub mod orchestrator;

@@ -22,6 +22,7 @@ mod codec;
 mod manual;
 #[cfg(test)]
 mod tests;
+mod users;
 
 use super::id::{Id, ShardId};
 use super::placement::SlotMap;
@@ -32,6 +33,8 @@ pub use change::{ChangeError, TopologyChange};
 pub use codec::{decode_change, encode_change};
 use larder_wire::slot::Slot;
 use std::collections::{BTreeMap, BTreeSet};
+pub use users::UserRules;
+pub(crate) use users::{read_users, write_users};
 
 /// The maximum number of nodes in a cluster.
 pub const NODES_MAX: usize = 1000;
@@ -73,9 +76,10 @@ pub struct Topology {
     moves: BTreeMap<Slot, SlotMove>,
     /// The rules for keys: prefix to fields, as text. The cluster does not interpret them.
     rules: BTreeMap<String, String>,
-    /// Users that were changed on all nodes: name to rules, as text, or an empty text for a deleted user. The cluster does
-    /// not interpret them.
-    users: BTreeMap<String, String>,
+    /// An empty text stands for a deleted user.
+    users: UserRules,
+    /// The users in the configurations of the nodes, each set with the nodes that have it.
+    user_configurations: BTreeMap<UserRules, BTreeSet<Id>>,
     abandonment: AbandonmentState,
     /// `None` up to [`ProtocolVersion::MARKED_MAX`], so that builds without this field can read the topology.
     version: Option<ProtocolVersion>,
@@ -216,6 +220,7 @@ impl Default for Topology {
             moves: BTreeMap::new(),
             rules: BTreeMap::new(),
             users: BTreeMap::new(),
+            user_configurations: BTreeMap::new(),
             abandonment: AbandonmentState::default(),
             version: None,
             next_node: 1,
@@ -254,11 +259,6 @@ impl Topology {
     /// The rules for keys: prefix to fields, as text.
     pub fn rules(&self) -> &BTreeMap<String, String> {
         &self.rules
-    }
-
-    /// Users that were changed on all nodes: name to rules, as text, or an empty text for a deleted user.
-    pub fn users(&self) -> &BTreeMap<String, String> {
-        &self.users
     }
 
     pub fn replicas_wanted(&self) -> u8 {

@@ -328,6 +328,10 @@ const NO_FILE: ErrorReply = ErrorReply::text(
 fn load(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
     let path = users::file_path(cx.engine).ok_or(NO_FILE)?;
     users::reload(cx.engine, path).map_err(|error| ErrorReply::owned(format!("ERR {error}")))?;
+    let change = users::shared::pending_change(cx.engine);
+    if let Some(wait) = set_users(cx, change.is_none(), || Ok(Vec::from_iter(change)))? {
+        return Ok(Done::Wait(wait));
+    }
     cx.reply.ok();
     REPLIED
 }
@@ -447,6 +451,16 @@ fn setuser_in_cluster(cx: &mut Ctx<'_>, name: &[u8], rules: &[&[u8]]) -> Outcome
     engine.users.forget_previous(name);
     cx.reply.ok();
     REPLIED
+}
+
+/// Makes a password the only one of `default` on all nodes, for `CONFIG SET requirepass`. An empty one means that none is
+/// needed. Returns the wait until this node has the change.
+pub(crate) fn set_cluster_password(cx: &mut Ctx<'_>, password: &[u8]) -> Result<Option<Wait>, ErrorReply> {
+    let mut user = User::clone(&cx.engine.users.default_user());
+    user.set_password(password);
+    let view = cx.engine.cluster.view();
+    let is_done = view.topology.users().get(users::shared::DEFAULT).is_some_and(|text| text.as_bytes() == user.text());
+    set_users(cx, is_done, || Ok(vec![user_change(DEFAULT_USER, &user.text())?]))
 }
 
 /// A user after some rules. Without an old one, they apply to a new user.

@@ -19,12 +19,13 @@ use crate::clients::DEFAULT_USER;
 pub use acl_log::{AclLog, DenialContext, DenialReason, DeniedCall};
 pub use audiences::KeyAudiences;
 pub use foreign_names::is_foreign;
+use larder_cluster::topology::UserRules;
 use larder_config::UserLine;
 use limits::UserLimits;
 use parking_lot::{Mutex, RwLock};
 pub use quota::{UserQuota, UserUsage};
 pub use selector::Selector;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
@@ -149,6 +150,17 @@ pub struct PreviousUser {
     pub changed_ms: u64,
 }
 
+/// What a cluster node keeps in order to share its users.
+#[derive(Default)]
+pub struct SharedUsers {
+    /// The users in the node's configuration.
+    pub configured: UserRules,
+    /// The names among them that the node itself has last changed there, for `CONFIG REWRITE` or `ACL SAVE`.
+    pub written: BTreeSet<String>,
+    /// The cluster's users as they were last applied.
+    pub applied: UserRules,
+}
+
 /// All users of a node.
 pub struct Users {
     pub commands: CommandCatalog,
@@ -164,6 +176,7 @@ pub struct Users {
     needs_login: AtomicBool,
     /// The last `requirepass` that was applied. An unchanged one leaves the passwords of `default` alone.
     pub requirepass: Mutex<String>,
+    pub shared: Mutex<SharedUsers>,
     pub log: AclLog,
     pub file: OnceLock<std::path::PathBuf>,
 }
@@ -180,6 +193,7 @@ impl Users {
             generation: AtomicU64::new(0),
             needs_login: AtomicBool::new(false),
             requirepass: Mutex::default(),
+            shared: Mutex::default(),
             log: AclLog::default(),
             file: OnceLock::new(),
         }

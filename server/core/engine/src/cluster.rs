@@ -2,6 +2,7 @@
 
 mod bus_stats;
 mod departure;
+mod joining;
 pub mod maintenance;
 mod manual;
 mod peer;

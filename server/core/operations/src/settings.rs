@@ -1,7 +1,7 @@
 //! Applies changed settings to the parts that have copies of them.
 
 use crate::warm::marks;
-use crate::{last_stop, rules, users};
+use crate::{aof, last_stop, rules, users};
 use larder_base::user_data;
 use larder_config::policies::Policies;
 use larder_config::{NamedVariants, Routing};
@@ -64,5 +64,14 @@ pub fn inherit(engine: &Engine, policies: &Policies) {
         marks::open(engine, Path::new("."));
         engine.store.start_marking();
         engine.warm.set_phase(WarmPhase::On);
+    }
+    if engine.settings.appendonly() && !engine.aof.is_on() && !engine.loading.is_on() {
+        match engine.saves.file_locks.prepare(Path::new("."), &engine.settings.config()) {
+            Ok(locks) => {
+                engine.saves.file_locks.commit(locks);
+                aof::apply_settings(engine);
+            }
+            Err(in_use) => tracing::error!("the cluster's appendonly does not apply to this node: {in_use}"),
+        }
     }
 }

@@ -55,10 +55,13 @@ pub fn install(engine: &Engine, view: ClusterView) {
         rules::apply(engine);
     }
     let was_open = users::is_default_open(engine);
-    users::apply_cluster_users(engine, before.topology.users(), view.topology.users());
+    users::shared::apply(engine);
     let was_registered = !before.is_outdated && before.topology.node(before.me).is_some();
-    if !was_registered && was_open && !users::is_default_open(engine) {
-        // The change is older than this process's part in the cluster, so its clients should have needed a password.
+    let is_configured = |topology: &Topology| topology.is_user_configured(users::shared::DEFAULT);
+    let is_by_configuration = !is_configured(&before.topology) && is_configured(&view.topology);
+    if (!was_registered || is_by_configuration) && was_open && !users::is_default_open(engine) {
+        // The password is older than this process's part in the cluster, or a node has started with it. Unlike after a
+        // command, the clients that are connected should have needed it.
         users::disconnect_default(engine);
     }
     engine.announce(NodeEvent::TopologyInstalled { before: &before, view: &view });

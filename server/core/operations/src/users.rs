@@ -1,10 +1,13 @@
 //! Changes of users, with their effects on connections: those of a deleted user close, and so do subscribers that may no
 //! longer receive what they have subscribed to.
 
+pub mod shared;
+
 use larder_config::{ChannelDefault, UserLine};
 use larder_engine::Engine;
-use larder_engine::acl::{Selector, User, UserError, UserFileError, user_file};
+use larder_engine::acl::{User, UserError, UserFileError, user_file};
 use larder_engine::pubsub::Subscribers;
+use shared::ConfigurationAccess;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -19,6 +22,9 @@ pub enum UserSetupError {
     Line { name: String, error: UserError },
     #[error("aclfile {path}: {error}")]
     File { path: String, error: UserFileError },
+    /// The same for `ACL LOAD`, whose errors are those of Redis.
+    #[error("{0}")]
+    Reload(UserFileError),
     /// There are both `user` lines and an `aclfile`.
     #[error(
         "users must be defined in an aclfile or in 'user' lines of the configuration, not in both: move them all \
@@ -28,6 +34,8 @@ pub enum UserSetupError {
     /// The rules of the user with this name cannot be written to the configuration.
     #[error("the rules of user '{0}' are not UTF-8 text, so they need an aclfile")]
     NotText(String),
+    #[error("the nodes of a cluster share their users, which must be UTF-8 text: at most 1000 users and 480 KiB")]
+    NotShareable,
 }
 
 /// Whether new users and selectors may use all channels.
@@ -50,7 +58,7 @@ pub fn load(engine: &Engine) -> Result<(), UserSetupError> {
             let path = std::path::absolute(&path).unwrap_or(path);
             let users = user_file::read(&path, &engine.users.commands, permits_all_channels);
             let users = users.map_err(|error| UserSetupError::File { path: path.display().to_string(), error })?;
-            if users.is_empty() && !engine.settings.has_password() {
+            if users.is_empty() && !engine.settings.has_password() && !engine.cluster.is_on() {
                 tracing::warn!("aclfile {} has no users, so clients need no password", path.display());
             }
             let _ = engine.users.file.set(path);
@@ -68,6 +76,10 @@ pub fn load(engine: &Engine) -> Result<(), UserSetupError> {
         let name = String::from_utf8_lossy(&user.name);
         tracing::info!("user '{name}' is off, as its rules do not contain 'on'");
     }
+    if engine.cluster.is_on() {
+        let rules = shared::rules_of(users.iter())?;
+        shared::configure(engine, rules, &engine.settings.requirepass(), ConfigurationAccess::Read);
+    }
     replace(engine, users);
     Ok(())
 }
@@ -84,14 +96,22 @@ pub fn file_path(engine: &Engine) -> Option<&Path> {
     engine.users.file.get().map(|path| &**path)
 }
 
-/// Reads the `aclfile` again, for `ACL LOAD`.
+/// Reads the `aclfile` again, for `ACL LOAD`. In a cluster, only the users that were edited change, and the caller submits
+/// [`shared::pending_change`].
 ///
 /// # Errors
 ///
-/// [`UserFileError`]. Nothing has changed then.
-pub fn reload(engine: &Engine, path: &Path) -> Result<(), UserFileError> {
-    let users = user_file::read(path, &engine.users.commands, permits_channels_by_default(engine))?;
-    replace(engine, users);
+/// [`UserSetupError`]. Nothing has changed then.
+pub fn reload(engine: &Engine, path: &Path) -> Result<(), UserSetupError> {
+    let users = user_file::read(path, &engine.users.commands, permits_channels_by_default(engine));
+    let users = users.map_err(UserSetupError::Reload)?;
+    if engine.cluster.is_on() {
+        let password = engine.settings.requirepass_of_next_start();
+        shared::configure(engine, shared::rules_of(users.iter())?, &password, ConfigurationAccess::Read);
+        shared::apply(engine);
+    } else {
+        replace(engine, users);
+    }
     Ok(())
 }
 
@@ -101,7 +121,28 @@ pub fn reload(engine: &Engine, path: &Path) -> Result<(), UserFileError> {
 ///
 /// If the file cannot be written.
 pub fn save(engine: &Engine, path: &Path) -> std::io::Result<()> {
-    user_file::write(path, engine.users.all().iter().map(|user| &**user))
+    let users = engine.users.all();
+    user_file::write(path, users.iter().map(|user| &**user))?;
+    if engine.cluster.is_on()
+        && let Ok(rules) = shared::rules_of(users.iter().map(|user| &**user))
+    {
+        shared::configure(engine, rules, "", ConfigurationAccess::Written);
+    }
+    Ok(())
+}
+
+/// Notes that `CONFIG REWRITE` has written these lines, so that a cluster does not take them for an edit at the next start.
+pub fn note_config_written(engine: &Engine, lines: &[UserLine]) {
+    if !engine.cluster.is_on() {
+        return;
+    }
+    let permits_all_channels = permits_channels_by_default(engine);
+    let users: Vec<User> =
+        lines.iter().filter_map(|line| engine.users.parse_line(line, permits_all_channels).ok()).collect();
+    let rules = if file_path(engine).is_some() { Ok(shared::listed(engine)) } else { shared::rules_of(users.iter()) };
+    if let Ok(rules) = rules {
+        shared::configure(engine, rules, &engine.settings.requirepass_of_next_start(), ConfigurationAccess::Written);
+    }
 }
 
 /// Applies `requirepass` to the user `default` if the setting has changed.
@@ -146,49 +187,14 @@ fn update(engine: &Engine, set: &[Arc<User>], deleted: &[&[u8]], own_client: u64
     (before.len(), close_connections_of(engine, &before, own_client))
 }
 
-/// Replaces all users, except for those that the cluster shares. If `default` is not among them, `requirepass` alone
-/// decides about it.
+/// Replaces all users. If `default` is not among them, `requirepass` alone decides about it.
 fn replace(engine: &Engine, users: Vec<User>) {
     let default = engine.users.default_by_password(&engine.settings.requirepass());
-    let mut all: UsersByName =
+    let all: UsersByName =
         std::iter::once(default).chain(users).map(|user| (user.name.clone(), Arc::new(user))).collect();
-    for name in engine.cluster.view().topology.users().keys().map(String::as_bytes) {
-        match engine.users.get(name) {
-            Some(user) => _ = all.insert(name.into(), user),
-            None => _ = all.remove(name),
-        }
-    }
     let before = engine.users.all();
     let deleted: Vec<&[u8]> = before.iter().map(|user| &*user.name).filter(|name| !all.contains_key(*name)).collect();
     update(engine, &all.into_values().collect::<Vec<_>>(), &deleted, 0);
-}
-
-/// Applies users that the cluster has changed. An empty text stands for a deleted user.
-pub fn apply_cluster_users(engine: &Engine, before: &BTreeMap<String, String>, after: &BTreeMap<String, String>) {
-    let mut changed = Vec::new();
-    let mut deleted = Vec::new();
-    for (name, rules) in after.iter().filter(|(name, rules)| before.get(*name) != Some(rules)) {
-        engine.users.keep_previous(name.as_bytes(), engine.clock.steady_ms());
-        if rules.is_empty() {
-            deleted.push(name.as_bytes());
-            continue;
-        }
-        let words: Vec<&[u8]> = rules.as_bytes().split(|&byte| byte == b' ').collect();
-        let Ok(mut user) = User::new(name.as_bytes(), &engine.users.commands, false) else { continue };
-        if let Err(error) = user.apply_all(&words, &engine.users.commands, false) {
-            // A node of a newer version may have set a rule that is unknown here.
-            tracing::error!(
-                "user '{name}' of the cluster has a rule that this version does not know, so it is off here: {error}"
-            );
-            user.is_on = false;
-            user.selectors.truncate(1);
-            user.selectors[0] = Selector::new(&engine.users.commands, false);
-        }
-        changed.push(Arc::new(user));
-    }
-    if !changed.is_empty() || !deleted.is_empty() {
-        update(engine, &changed, &deleted, 0);
-    }
 }
 
 /// Whether clients are logged in as `default` without a password.

@@ -12,6 +12,7 @@ use larder_rules::RulePolicy;
 use larder_rules::rule_set::PREFIX_MAX;
 use larder_store::Key;
 use larder_types::hash::Hash;
+use std::collections::BTreeMap;
 
 /// Whether a value with these tags has followed the changes of its origin. If it comes from a list or a backup, nothing
 /// says which of them it has missed.
@@ -23,6 +24,10 @@ fn has_followed(source: &Source, key: &[u8], tags: &[&[u8]]) -> bool {
 impl Loader for ReadThrough {
     fn loads(&self, db: usize, key: &[u8]) -> bool {
         self.origins.source_of(db, key).is_some()
+    }
+
+    fn definitions(&self) -> BTreeMap<u64, u64> {
+        self.origins.definitions()
     }
 
     fn key_of_query(&self, db: usize, name: &[u8], args: &[&[u8]]) -> Option<Vec<u8>> {

@@ -199,6 +199,22 @@ impl Origins {
         larder_base::digest::of_parts([file.text.as_bytes(), &address.to_le_bytes()])
     }
 
+    /// A digest of each key pattern and captured origin, and one of how the keys are loaded. Addresses, credentials and limits
+    /// are left out, since they may differ between the nodes of a cluster.
+    pub fn definitions(&self) -> BTreeMap<u64, u64> {
+        let digest = |text: String| larder_base::digest::of_parts([text.as_bytes()]);
+        let file = self.file();
+        let mut all = BTreeMap::new();
+        for source in &file.sources {
+            let keys = format!("{} {:?} {:?}", source.db, source.query_name, source.pattern.template);
+            all.insert(digest(keys), digest(format!("{:?} {:?}", source.request, source.shape)));
+        }
+        for origin in file.origins.iter().filter(|origin| origin.capture().is_some()) {
+            all.insert(digest(format!("capture {}", origin.name)), 0);
+        }
+        all
+    }
+
     /// How often the file was reloaded with success.
     pub fn reloads(&self) -> u64 {
         self.reloads.load(Relaxed)

@@ -1,6 +1,6 @@
 //! Child processes that end with their parent, even if the parent is killed. Only supported on Linux.
 
-use std::process::Command;
+use std::process::{Child, Command};
 
 /// Makes the system send SIGTERM to the child when the thread that starts it ends.
 #[cfg(target_os = "linux")]
@@ -20,3 +20,15 @@ pub fn end_with_parent(command: &mut Command) {
 
 #[cfg(not(target_os = "linux"))]
 pub fn end_with_parent(_: &mut Command) {}
+
+/// Sends SIGTERM to a child that is still running.
+#[cfg(target_os = "linux")]
+pub fn terminate(child: &mut Child) {
+    if matches!(child.try_wait(), Ok(None)) {
+        // SAFETY: the call takes only numbers. The child has not been waited for, so no other process has its id.
+        unsafe { libc::kill(child.id() as libc::pid_t, libc::SIGTERM) };
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+pub fn terminate(_: &mut Child) {}

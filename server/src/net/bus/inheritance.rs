@@ -4,33 +4,21 @@
 //! before it becomes a member, so they hold for its first lease and its first key. They stay out of the Raft log, which
 //! nodes of earlier versions must be able to read.
 
-use super::{Bus, BusError, MembershipState};
+use super::{Bus, BusError};
 use larder_base::files;
 use larder_cluster::bus::Message;
 use larder_cluster::id::Id;
-use larder_cluster::topology::TopologyChange;
 use larder_config::policies;
 use larder_operations::settings;
 
-/// The numbers of a request to join. Earlier versions send only the first, and treat both alike.
-const JOIN: u64 = 1;
-const JOIN_AND_INHERIT: u64 = 2;
-
 impl Bus {
-    /// Asks a member to let this node join. Founders inherit nothing: their configurations define the policies.
-    pub(super) fn ask_to_join(&mut self, member: Id, change: TopologyChange) {
-        let number = if self.engine.settings.join().is_empty() { JOIN } else { JOIN_AND_INHERIT };
-        self.send(member, Message::Propose { number, change });
-    }
-
-    /// Sends this member's policies if the message asks for them.
-    pub(super) fn offer_policies(&mut self, to: Id, message: &Message) {
-        if matches!(message, Message::Propose { number: JOIN_AND_INHERIT, change: TopologyChange::Join { .. } })
-            && matches!(self.membership, MembershipState::Joined(_))
-        {
-            let text = self.engine.settings.policies().text();
-            self.send(to, Message::Policies(text));
-        }
+    /// Sends this member's policies. A witness passes on those of a node with data.
+    pub(super) fn offer_policies(&mut self, to: Id) {
+        let text = match &self.data_node_profile {
+            Some((_, policies)) => policies.clone(),
+            None => self.engine.settings.policies().text(),
+        };
+        self.send(to, Message::Policies(text));
     }
 
     /// Saves and applies the offered policies that this node lacks. After an error, it can be called again.

@@ -210,7 +210,7 @@ impl Bus {
             MeetingStep::Ask { node, number } => {
                 let slots = if self.operator.gives_slots_up { SlotRanges::default() } else { self.own_slots() };
                 let change = TopologyChange::Meet { node: self.identity.node, facts: self.facts.clone(), slots };
-                self.send(node, Message::Propose { number, change });
+                self.ask_to_join(node, number, change);
             }
             MeetingStep::GiveUp { host, bus_port, reason } => {
                 tracing::warn!(

@@ -3,8 +3,10 @@
 use larder_base::info::Info;
 use larder_config::subcommand::{self, SettingsUse, Subcommand};
 use larder_config::{Config, ConnectOptions, connect_flags};
-use larder_remote::{Endpoint, NodeError};
+use larder_remote::{ConnectError, Endpoint, NodeError};
 use larder_wire::slot::SLOTS;
+use std::io::{self, Read, Write};
+use std::net::{Ipv4Addr, TcpStream};
 use std::time::Duration;
 
 pub const HEALTH: Subcommand = Subcommand {
@@ -27,6 +29,9 @@ pub enum HealthError {
     /// The node is configured for a cluster, but has not joined one yet.
     #[error("the node has not joined a cluster yet; its log says what it waits for")]
     NotInCluster,
+    /// The node takes no clients until it has joined, for this reason.
+    #[error("{0}")]
+    NotAdmitted(String),
     /// The node's shard is not served, and it cannot reach the nodes that could change that.
     #[error(
         "the node is cut off from the majority of its cluster, and its shard is not served; see larder cluster status"
@@ -51,6 +56,36 @@ pub enum HealthError {
 ///
 /// [`HealthError`], if the node cannot be reached, is loading, or waits for its cluster, its primary or other sites.
 fn run(options: &ConnectOptions, config: &Config) -> Result<(), HealthError> {
+    let result = check(options, config);
+    let Err(HealthError::Connection(
+        NodeError::Refused { reply, .. } | NodeError::Connect(ConnectError::Login { reply, .. }),
+    )) = &result
+    else {
+        return result;
+    };
+    if let Some(reason) = reply.strip_prefix("LOADING ").filter(|text| text.starts_with("the node has not joined")) {
+        return Err(HealthError::NotAdmitted(reason.to_owned()));
+    }
+    // While a cluster's password is rotated, the probes of the nodes that have not restarted yet still have the old one.
+    let has_admin_port = config.admin_port > 0 && options.at.is_none();
+    if reply.starts_with("WRONGPASS ") && has_admin_port && is_ready_on(config.admin_port).unwrap_or(false) {
+        eprintln!("warning: the node has another password than this configuration");
+        return Ok(());
+    }
+    result
+}
+
+/// Whether `/health/ready` on this machine reports success without a login.
+fn is_ready_on(admin_port: u16) -> io::Result<bool> {
+    let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, admin_port))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    stream.write_all(b"GET /health/ready HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
+    let mut status = [0; 12];
+    stream.read_exact(&mut status)?;
+    Ok(&status == b"HTTP/1.1 200")
+}
+
+fn check(options: &ConnectOptions, config: &Config) -> Result<(), HealthError> {
     let mut node = Endpoint::of_flags(options, config)?.connect()?;
     node.set_timeout(TIMEOUT)?;
     node.call(&["PING"])?;

@@ -6,9 +6,9 @@ use larder_base::files::FileIoError;
 use larder_config::ConfigErrors;
 use larder_config::subcommand::{self, SettingsUse, Subcommand};
 use larder_config::{Config, ConnectOptions, Invocation, NodeConfig};
-use larder_process::parent_death::end_with_parent;
+use larder_process::parent_death::{end_with_parent, terminate};
 use larder_process::signals::Signals;
-use larder_remote::Endpoint;
+use larder_remote::{ConnectError, Endpoint, NodeError};
 use std::ffi::OsString;
 use std::io::{self, BufRead, BufReader, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
@@ -166,11 +166,21 @@ fn pass_on(prefix: &str, stream: impl Read) {
 
 /// Asks all nodes to stop, waits for them, and kills those that do not.
 fn stop(nodes: &mut [ChildNode]) {
-    for node in nodes.iter() {
-        let endpoint = Endpoint::of_flags(&ConnectOptions::default(), &node.config);
-        // If the terminal has already sent SIGINT to the node, it accepts no connections.
-        if let Ok(mut node) = endpoint.and_then(|endpoint| endpoint.connect()) {
-            let _ = node.io(|connection| connection.send(&["SHUTDOWN"]));
+    for node in nodes.iter_mut() {
+        let connect = || -> Result<_, NodeError> {
+            let mut connection = Endpoint::of_flags(&ConnectOptions::default(), &node.config)?.connect()?;
+            connection.set_timeout(STOP_MAX)?;
+            connection.call(&["PING"])?;
+            Ok(connection)
+        };
+        match connect() {
+            Ok(mut connection) => _ = connection.io(|connection| connection.send(&["SHUTDOWN"])),
+            // The node has not joined its cluster, or has a password that its own file lacks.
+            Err(NodeError::Refused { .. } | NodeError::Connect(ConnectError::Login { .. })) => {
+                terminate(&mut node.child)
+            }
+            // If the terminal has already sent SIGINT to the node, it accepts no connections.
+            Err(_) => {}
         }
     }
     let until = Instant::now() + STOP_MAX;

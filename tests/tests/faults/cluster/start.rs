@@ -119,5 +119,8 @@ fn a_node_waits_while_the_name_of_a_neighbour_resolves_to_it() {
     let _ = child.kill();
     let _ = child.wait();
     assert!(log.as_ref().is_some_and(|log| log.contains("waiting for DNS")), "{log:?}");
-    launch.args(&format!("{args} --cluster-announce-ip 127.0.0.1")).reachable_node().check("PING", "PONG");
+    launch
+        .args(&format!("{args} --cluster-announce-ip 127.0.0.1"))
+        .reachable_node()
+        .check_matches("PING", "LOADING the node has not joined a cluster yet*");
 }

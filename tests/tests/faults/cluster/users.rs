@@ -75,7 +75,7 @@ fn a_restarted_node_has_the_users_for_its_first_client() {
 #[test]
 fn a_restarted_node_disconnects_the_clients_that_came_before_it_knew_of_a_password() {
     let _permit = side_by_side();
-    let mut cluster = Cluster::start(3, &[("--cluster-replicas", "0")]);
+    let mut cluster = Cluster::start(3, &[("--cluster-replicas", "0"), ("--cluster-secret", "hush")]);
     cluster.kill(2);
     let mut admin = cluster.client(0);
     admin.check("ACL SETUSER default resetpass >secret", "OK");
@@ -84,7 +84,7 @@ fn a_restarted_node_disconnects_the_clients_that_came_before_it_knew_of_a_passwo
     }
     cluster.run(2);
     let mut early = cluster.client(2);
-    early.check("PING", "PONG");
+    early.check("CONFIG GET cluster-secret", r#"["cluster-secret", ""]"#);
     for node in 0..2 {
         cluster.resume(node);
     }
@@ -95,7 +95,7 @@ fn a_restarted_node_disconnects_the_clients_that_came_before_it_knew_of_a_passwo
 }
 
 #[test]
-fn a_new_or_emptied_node_disconnects_the_clients_that_came_before_it_knew_of_a_password() {
+fn a_new_or_emptied_node_takes_no_clients_until_it_has_the_users() {
     let _permit = side_by_side();
     let mut cluster = Cluster::start(3, &[("--cluster-replicas", "0")]);
     cluster.client(0).check("ACL SETUSER default resetpass >secret", "OK");
@@ -110,13 +110,17 @@ fn a_new_or_emptied_node_disconnects_the_clients_that_came_before_it_knew_of_a_p
             cluster.pause(other);
         }
         cluster.run(node);
-        let mut early = cluster.client(node);
-        early.check("PING", "PONG");
+        cluster
+            .client(node)
+            .check_matches("CONFIG GET cluster-secret", "LOADING the node has not joined a cluster yet*");
         for &other in &others {
             cluster.resume(other);
         }
-        early.expect_closed();
-        cluster.client(node).check_matches("PING", "NOAUTH *");
+        cluster.wait_until("the node needs the password", |cluster| {
+            let reply = cluster.client(node).text("PING");
+            assert_ne!(reply, "PONG");
+            reply.starts_with("NOAUTH")
+        });
     }
 }
 

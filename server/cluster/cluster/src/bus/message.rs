@@ -5,6 +5,7 @@ use crate::announced_ports::{AnnouncedPorts, PortPair};
 use crate::codec::{ByteReader, ByteWriter, DecodeError};
 use crate::control_plane::HealthSummary;
 use crate::id::{Id, ShardId};
+use crate::join_request::{JoinRequest, NodeProfile};
 use crate::meeting::Invitation;
 use crate::orchestrator::{NodeReport, ReportReply, StopImpact};
 use crate::shard_lease::{LeaseMessage, PrimaryContact, Promise, PromiseRequest, QuietShards};
@@ -49,6 +50,12 @@ pub enum Message {
     Policies(String),
     /// The sender's ports. The receiver of a request replies with its own.
     Ports { ports: AnnouncedPorts, is_request: bool },
+    /// The sender asks to become a member. The receiver replies with [`Message::ChangeOutcome`].
+    Join(Box<JoinRequest>),
+    /// The sender has refused the node with this address for clients.
+    JoinRefused { address: String, reason: String },
+    /// The settings of a node with data. A witness admits nodes by them, since its own say nothing about the data.
+    Profile { profile: NodeProfile, policies: String },
 }
 
 impl Message {
@@ -161,6 +168,11 @@ pub fn encode(message: &Message) -> Vec<u8> {
             to.byte(16).text(text);
         }
         Message::Ports { ports, is_request } => write_ports(to.byte(18).flag(*is_request), ports),
+        Message::Join(request) => request.write(to.byte(19)),
+        Message::JoinRefused { address, reason } => {
+            to.byte(20).text(address).text(reason);
+        }
+        Message::Profile { profile, policies } => profile.write(to.byte(21).text(policies)),
         Message::PrepareStop { incarnation } => {
             to.byte(7).number(*incarnation);
         }
@@ -267,6 +279,9 @@ pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
         }
         16 => Message::Policies(from.text(FRAME_BYTES_MAX)?),
         18 => Message::Ports { is_request: from.flag()?, ports: read_ports(from)? },
+        19 => return Ok(Message::Join(Box::new(JoinRequest::read(from)?))),
+        20 => Message::JoinRefused { address: from.text(REASON_BYTES_MAX)?, reason: from.text(REASON_BYTES_MAX)? },
+        21 => Message::Profile { policies: from.text(FRAME_BYTES_MAX)?, profile: NodeProfile::read(from)? },
         _ => return Err(DecodeError::Invalid("unknown type of message")),
     };
     from.end()?;

@@ -2,7 +2,7 @@
 
 use super::{
     ClusterNode, FIELDS_BYTES_MAX, NAME_BYTES_MAX, NODES_MAX, NodeFacts, PREFIX_BYTES_MAX, RULES_MAX, Shard, SlotMove,
-    Topology, USER_NAME_BYTES_MAX, USER_RULES_BYTES_MAX, USERS_MAX, WEIGHT_MAX,
+    Topology, UserRules, WEIGHT_MAX,
 };
 use crate::id::{Id, ShardId};
 use crate::slot_ranges::SlotRanges;
@@ -78,6 +78,8 @@ pub enum TopologyChange {
     AbandonShard { shard: ShardId, epoch: u64 },
     /// Records that all nodes know this version of the protocol.
     RaiseVersion { version: ProtocolVersion },
+    /// Records the users in a node's configuration, and sets those that it has edited.
+    ConfigureUsers { node: Id, configured: UserRules, edits: UserRules },
 }
 
 /// Why a change was rejected.
@@ -228,6 +230,9 @@ impl Topology {
             TopologyChange::PlaceAutomatically => self.clear_manual(),
             TopologyChange::PlaceManually => self.place_manually(index)?,
             TopologyChange::SetUser { name, rules } => self.set_user(name, rules)?,
+            TopologyChange::ConfigureUsers { node, configured, edits } => {
+                self.configure_users(*node, configured, edits)?
+            }
             TopologyChange::SetAbandonDelay { node, incarnation, after } => {
                 self.set_abandon_delay(*node, *incarnation, *after)?;
             }
@@ -479,16 +484,6 @@ impl Topology {
         Ok(())
     }
 
-    fn set_user(&mut self, name: &str, rules: &str) -> Result<(), ChangeError> {
-        ensure(self.users.get(name).map(String::as_str) != Some(rules), || ChangeError::NoChange)?;
-        let fits = name.len() <= USER_NAME_BYTES_MAX && rules.len() <= USER_RULES_BYTES_MAX;
-        ensure(fits, || ChangeError::User("the rules of the user are too long"))?;
-        let has_room = self.users.len() < USERS_MAX || self.users.contains_key(name);
-        ensure(has_room, || ChangeError::User("the cluster already has the maximum of 1000 users"))?;
-        self.users.insert(name.to_owned(), rules.to_owned());
-        Ok(())
-    }
-
     fn cancel_move(&mut self, slots: &SlotRanges) -> Result<(), ChangeError> {
         ensure(!slots.is_empty(), || ChangeError::NoChange)?;
         if let Some(slot) = slots.iter().find(|slot| !self.moves.contains_key(slot)) {
@@ -507,6 +502,7 @@ impl Topology {
             self.remove_lost_member(index, shard, id);
         }
         self.nodes.remove(&id);
+        self.forget_configured_users(id);
         Ok(())
     }
 

@@ -3,7 +3,8 @@
 use super::abandonment::AbandonmentState;
 use super::{
     ClientPorts, ClusterNode, FIELDS_BYTES_MAX, NAME_BYTES_MAX, NODES_MAX, NodeEndpoint, NodeFacts, PREFIX_BYTES_MAX,
-    RULES_MAX, Shard, SlotMove, Topology, TopologyChange, USER_NAME_BYTES_MAX, USER_RULES_BYTES_MAX, USERS_MAX,
+    RULES_MAX, Shard, SlotMove, Topology, TopologyChange, USER_NAME_BYTES_MAX, USER_RULES_BYTES_MAX, read_users,
+    write_users,
 };
 use crate::codec::{ByteReader, ByteWriter, DecodeError};
 use crate::id::{Id, ShardId};
@@ -15,7 +16,7 @@ use std::time::Duration;
 
 /// The version of the encoding. A node that does not know it stops, as it could not
 /// follow the topology of the others.
-const VERSION: u8 = 7;
+const VERSION: u8 = 8;
 
 /// The version without manual placement. It is still written where it suffices, so that nodes with an earlier version
 /// can be in the same cluster.
@@ -33,6 +34,9 @@ const VERSION_WITHOUT_ABANDONMENT: u8 = 5;
 /// The version without a [`ProtocolVersion`], likewise.
 const VERSION_WITHOUT_PROTOCOL: u8 = 6;
 
+/// The version without the users of configurations, likewise.
+const VERSION_WITHOUT_CONFIGURATIONS: u8 = 7;
+
 const WRONG_SLOT: DecodeError = DecodeError::Invalid("invalid slot number");
 
 /// The earliest version that has a change.
@@ -44,7 +48,8 @@ fn version_of(change: &TopologyChange) -> u8 {
         TopologyChange::SetAbandonDelay { .. }
         | TopologyChange::SuspendShard { .. }
         | TopologyChange::AbandonShard { .. } => VERSION_WITHOUT_PROTOCOL,
-        TopologyChange::RaiseVersion { .. } => VERSION,
+        TopologyChange::RaiseVersion { .. } => VERSION_WITHOUT_CONFIGURATIONS,
+        TopologyChange::ConfigureUsers { .. } => VERSION,
         TopologyChange::SetUser { .. } => VERSION_WITHOUT_TLS,
         change if change.is_manual() => VERSION_WITHOUT_USERS,
         _ => VERSION_WITHOUT_MANUAL,
@@ -140,6 +145,10 @@ pub fn encode_change(change: &TopologyChange) -> Vec<u8> {
         TopologyChange::RaiseVersion { version } => {
             to.byte(27).number(version.0.into());
         }
+        TopologyChange::ConfigureUsers { node, configured, edits } => {
+            write_users(to.byte(28).id(node), configured);
+            write_users(&mut to, edits);
+        }
     }
     to.0
 }
@@ -210,6 +219,9 @@ pub fn decode_change(bytes: &[u8]) -> Result<TopologyChange, DecodeError> {
         25 => TopologyChange::SuspendShard { shard: read_shard(from)?, epoch: from.number()? },
         26 => TopologyChange::AbandonShard { shard: read_shard(from)?, epoch: from.number()? },
         27 => TopologyChange::RaiseVersion { version: ProtocolVersion(from.small()?) },
+        28 => {
+            TopologyChange::ConfigureUsers { node: from.id()?, configured: read_users(from)?, edits: read_users(from)? }
+        }
         _ => return Err(DecodeError::Invalid("unknown type of change")),
     };
     from.end()?;
@@ -221,7 +233,8 @@ impl Topology {
     pub fn encode(&self) -> Vec<u8> {
         let mut to = ByteWriter::default();
         let version = match (self.users.is_empty(), self.has_manual_placement()) {
-            _ if self.version.is_some() => VERSION,
+            _ if !self.user_configurations.is_empty() => VERSION,
+            _ if self.version.is_some() => VERSION_WITHOUT_CONFIGURATIONS,
             _ if self.uses_abandonment() => VERSION_WITHOUT_PROTOCOL,
             _ if self.nodes.values().any(|node| node.facts.client_ports.is_some()) => VERSION_WITHOUT_ABANDONMENT,
             (false, _) => VERSION_WITHOUT_TLS,
@@ -268,12 +281,19 @@ impl Topology {
             });
         }
         if version > VERSION_WITHOUT_USERS {
-            to.list(self.users.iter(), |to, (name, rules)| {
-                to.text(name).text(rules);
-            });
+            write_users(&mut to, &self.users);
         }
         if version > VERSION_WITHOUT_ABANDONMENT {
             self.abandonment.write(&mut to);
+        }
+        if version > VERSION_WITHOUT_CONFIGURATIONS {
+            to.list(self.user_configurations.iter(), |to, (users, nodes)| {
+                write_users(to, users);
+                to.list(nodes.iter(), |to, id| {
+                    to.id(id);
+                });
+            });
+            to.flag(self.version.is_some());
         }
         if let Some(protocol) = self.version {
             to.number(protocol.0.into());
@@ -326,14 +346,22 @@ impl Topology {
             }
         }
         if version > VERSION_WITHOUT_USERS {
-            let user =
-                |from: &mut ByteReader<'_>| Ok((from.text(USER_NAME_BYTES_MAX)?, from.text(USER_RULES_BYTES_MAX)?));
-            topology.users = from.list(USERS_MAX, user)?.into_iter().collect();
+            topology.users = read_users(from)?;
         }
         if version > VERSION_WITHOUT_ABANDONMENT {
             topology.abandonment = AbandonmentState::read(from)?;
         }
-        if version > VERSION_WITHOUT_PROTOCOL {
+        let mut has_protocol = version > VERSION_WITHOUT_PROTOCOL;
+        if version > VERSION_WITHOUT_CONFIGURATIONS {
+            let configurations = from.list(NODES_MAX, |from| {
+                let users = read_users(from)?;
+                let nodes: BTreeSet<Id> = from.list(NODES_MAX, ByteReader::id)?.into_iter().collect();
+                Ok((users, nodes))
+            });
+            topology.user_configurations = configurations?.into_iter().collect();
+            has_protocol = from.flag()?;
+        }
+        if has_protocol {
             topology.version = Some(ProtocolVersion(from.small()?));
         }
         from.end()?;

@@ -394,6 +394,8 @@ fn changes() -> impl Strategy<Value = TopologyChange> {
         ("[a-c]:", prop::option::of("lease (on|off)"))
             .prop_map(|(prefix, fields)| TopologyChange::SetRule { prefix, fields }),
         ("[a-c]", "[a-c]{0,2}").prop_map(|(name, rules)| TopologyChange::SetUser { name, rules }),
+        (node(), prop::collection::btree_map("[a-c]", "[a-c]{0,2}", 0..3))
+            .prop_map(|(node, edits)| TopologyChange::ConfigureUsers { node, configured: edits.clone(), edits }),
         manual_changes(),
     ]
 }

@@ -29,6 +29,8 @@ pub fn topology_json(engine: &Engine, view: &ClusterView) -> Value {
         node_object(view, *id, node, health, offset)
     });
     let shards = view.topology.shards().iter().map(|(id, shard)| shard_object(view, *id, shard));
+    let refused = engine.cluster.joining.refused(engine.cluster.now());
+    let refused = refused.into_iter().map(|(address, reason)| json!({ "address": address, "reason": reason }));
     json!({
         "cluster": view.topology.cluster().map(|id| id.to_string()),
         "epoch": view.topology.epoch(),
@@ -42,6 +44,8 @@ pub fn topology_json(engine: &Engine, view: &ClusterView) -> Value {
         "manual_slots": view.topology.manual_slots().len(),
         "voters": availability.control.voters.iter().map(Id::to_string).collect::<Vec<String>>(),
         "unserved_shards": availability.unserved_shards().iter().map(|shard| shard.0).collect::<Vec<_>>(),
+        // Nodes that have recently asked to join.
+        "refused": refused.collect::<Vec<Value>>(),
     })
 }
 

@@ -94,7 +94,12 @@ fn get(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let patterns: Vec<&[u8]> = args.rest().collect();
     let mut found = settings::matching(cx.engine, &patterns);
     let is_standalone = cx.session.sees_one_server(cx.engine);
+    // Until it has reached the others after a restart, a node cannot know whether its cluster has got a password.
+    let hides_secrets = !cx.engine.users.need_login() && cx.engine.cluster.view().is_outdated;
     for (name, value) in &mut found {
+        if hides_secrets && larder_config::table::find(name).is_some_and(|id| id.row().secret) {
+            value.clear();
+        }
         // Clients tell the two faces of a cluster apart by these.
         match *name {
             "cluster-enabled" if cx.engine.cluster.is_on() => {
@@ -130,6 +135,19 @@ fn set(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let words: Vec<&[u8]> = args.rest().collect();
     if !words.len().is_multiple_of(2) {
         return Err(ErrorReply::Syntax);
+    }
+    if cx.engine.cluster.is_on()
+        && let Some(&[_, password]) =
+            words.as_chunks::<2>().0.iter().find(|pair| pair[0].eq_ignore_ascii_case(b"requirepass"))
+    {
+        if words.len() == 2 {
+            if let Some(wait) = crate::acl::set_cluster_password(cx, password)? {
+                return Ok(Done::Wait(wait));
+            }
+        } else if password != cx.engine.settings.requirepass().as_bytes() {
+            // Tools write back all settings that they have read. A change could not be undone if another setting failed.
+            return Err(ErrorReply::text("ERR in a cluster, requirepass changes on all nodes; set it separately"));
+        }
     }
     settings::set(cx.engine, cx.session, &words)?;
     cx.reply.ok();

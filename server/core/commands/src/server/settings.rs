@@ -193,9 +193,10 @@ fn system_text(error: &std::io::Error) -> String {
 pub fn rewrite(engine: &Engine) -> Result<(), ErrorReply> {
     let users = users::config_lines(engine)
         .map_err(|error| ErrorReply::owned(format!("ERR Rewriting config file: {error}")))?;
-    engine.settings.record_users(users);
+    engine.settings.record_users(users.clone());
     engine.settings.rewrite().map_err(|error| ErrorReply::owned(error.to_string()))?;
     rules::note_config_written(engine);
+    users::note_config_written(engine, &users);
     Ok(())
 }
 

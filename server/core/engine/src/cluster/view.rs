@@ -5,6 +5,7 @@
 
 use super::bus_stats::BusStats;
 use super::departure::DepartureState;
+use super::joining::JoinStatus;
 use super::maintenance::Maintenance;
 use super::manual::ManualState;
 use super::peer::PeerSecret;
@@ -80,6 +81,7 @@ pub struct Cluster {
     pub(super) slot_moves: SlotMoves,
     pub(super) secret: PeerSecret,
     pub maintenance: Maintenance,
+    pub joining: JoinStatus,
     pub(super) manual: ManualState,
 }
 
@@ -291,6 +293,7 @@ impl Cluster {
             slot_moves: SlotMoves::default(),
             secret: PeerSecret::default(),
             maintenance: Maintenance::default(),
+            joining: JoinStatus::default(),
             manual: ManualState::default(),
         }
     }

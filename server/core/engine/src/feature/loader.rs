@@ -12,6 +12,7 @@ use larder_request::words::RequestWords;
 use larder_rules::RulePolicy;
 use larder_store::Key;
 use larder_types::hash::Hash;
+use std::collections::BTreeMap;
 
 pub type NamedCounts = Vec<(String, u64)>;
 
@@ -21,6 +22,9 @@ pub type LookAhead<'a> = dyn FnMut(RequestWords<'_>, &mut Session) -> bool + 'a;
 /// Loads missing keys. A method that returns `None` leaves a key to the core.
 pub trait Loader: Send + Sync {
     fn loads(&self, db: usize, key: &[u8]) -> bool;
+
+    /// A digest of each key pattern, and one of how its keys are loaded. The nodes of a cluster compare them.
+    fn definitions(&self) -> BTreeMap<u64, u64>;
 
     /// The key under which the result of a named query is stored.
     fn key_of_query(&self, db: usize, name: &[u8], args: &[&[u8]]) -> Option<Vec<u8>>;

@@ -30,6 +30,8 @@ pub struct TopologyDetails {
     pub manual_slots: u64,
     /// Whether an operator has placed nodes or slots.
     pub has_manual: bool,
+    /// The address of each node that may not join, and the reason.
+    pub refused: Vec<(String, String)>,
 }
 
 impl TopologyDetails {
@@ -47,6 +49,11 @@ impl TopologyDetails {
             }
             if node["role"] == "witness" {
                 details.witnesses.insert(id.to_owned());
+            }
+        }
+        for node in items(&topology["refused"]) {
+            if let (Some(address), Some(reason)) = (node["address"].as_str(), node["reason"].as_str()) {
+                details.refused.push((address.to_owned(), reason.to_owned()));
             }
         }
         for shard in items(&topology["shards"]) {

@@ -212,6 +212,11 @@ impl StatusReport {
             text.push_str(&format!("\nvoters: {}", voters.join(", ")));
         }
         text.push_str(&format!("\n{}\n", self.source(queried)));
+        for (address, reason) in &self.details.refused {
+            if !self.nodes.iter().any(|node| node.is_up && node.address == *address) {
+                text.push_str(&format!("warning: the node at {address} may not join: {reason}\n"));
+            }
+        }
         if self.lacks_majority() {
             text.push_str("warning: most voters are unreachable. If they are lost for good: larder cluster recover\n");
         } else {

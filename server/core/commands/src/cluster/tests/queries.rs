@@ -291,7 +291,7 @@ fn the_topology_is_available_as_json() {
         )
     };
     let expected = format!(
-        r#"{{"cluster":"{}","epoch":12,"me":"{}","leader":null,"replicas_wanted":1,"nodes":[{}],"shards":[{},{}],"moves":[{{"from":1,"to":2,"slots":[[1,2],[7,7]]}}],"manual_slots":0,"voters":[],"unserved_shards":[2]}}"#,
+        r#"{{"cluster":"{}","epoch":12,"me":"{}","leader":null,"replicas_wanted":1,"nodes":[{}],"shards":[{},{}],"moves":[{{"from":1,"to":2,"slots":[[1,2],[7,7]]}}],"manual_slots":0,"voters":[],"unserved_shards":[2],"refused":[]}}"#,
         id(9),
         id(1),
         nodes.join(","),
