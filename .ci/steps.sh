@@ -53,6 +53,7 @@ check_released_data() {
     python3 -B tests/released/1c803b1/check.py "$1"
     python3 -B tests/released/b2b459c/check.py "$1"
     python3 -B tests/released/3ac0d07/check.py "$1"
+    python3 -B tests/released/d857451/check.py "$1"
 }
 
 # What the tests call. The clients' own packages are installed by tests/clients/run.
