@@ -4,6 +4,7 @@ use super::failures::{Failures, spared_reads, stat};
 use larder_engine::Engine;
 use larder_observe::histogram::Distribution;
 use larder_observe::trouble::Trouble;
+use larder_operations::room;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -64,6 +65,7 @@ struct Counters {
     first_loads: u64,
     duplicate_loads: u64,
     replica_write_delays: u64,
+    refused_writes: u64,
     latency: Distribution,
     failures: Failures,
     /// The statistics of each origin, by its name.
@@ -85,6 +87,7 @@ impl Counters {
             first_loads: engine.store.activity.first_loads.get(),
             duplicate_loads: engine.store.activity.duplicate_loads.get(),
             replica_write_delays: engine.stats.replica_write_delays.load(Relaxed),
+            refused_writes: engine.stats.refused_writes.load(Relaxed),
             latency: engine.stats.total_latency(),
             failures: Failures::of_requests(engine),
             origins: engine.features.loader.iter().flat_map(|loader| loader.stats()).collect(),
@@ -166,6 +169,9 @@ impl History {
         if delays > 0 {
             let detail = format!("Delays in the last {seconds} s: {delays}. The log names the replica.");
             of_requests.push(Trouble::new("writes wait for a slow replica", detail));
+        }
+        if now.refused_writes > earlier.refused_writes {
+            of_requests.push(Trouble::new("writes are refused", room::remedy(engine.store.eviction())));
         }
         let origins = now.origins_since(earlier);
         let of_loads = origins

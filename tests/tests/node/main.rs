@@ -29,6 +29,7 @@ mod guard_restarts;
 mod habits;
 mod json;
 mod json_budget;
+mod kept_keys;
 mod limits;
 mod long_commands;
 mod making_room;

@@ -168,7 +168,7 @@ fn writes_that_wait_for_room_stay_in_their_socket() {
     if Node::larder().is_none() {
         return;
     }
-    let mut node = Node::start_with(&[("--maxmemory", "64mb")]);
+    let mut node = Node::start_with(&[("--maxmemory", "64mb"), ("--maxmemory-policy", "allkeys-larder")]);
     let program_bytes = resident_bytes(node.process_id()).expect("Linux has /proc");
     for (len, count) in [(2000, 33_000), (40_000, 3000)] {
         let value = "x".repeat(len);
@@ -198,7 +198,7 @@ fn a_rule_keeps_a_queue_beside_a_cache() {
         let refused = refused.filter(Reply::is_error).count();
         assert!((1..300).contains(&refused), "{policy}: {refused} writes were refused");
         node.check("LLEN jobs:queue", "2000");
-        assert!(!node.log().contains("evict off"));
+        assert!(!node.log().contains("was evicted"));
 
         node.check("CACHE.RULE DEL jobs:", "1");
         run_each(&mut node, "SET page:# PAGE EX 9000", 0..1000, 6000);

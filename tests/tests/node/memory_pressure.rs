@@ -41,6 +41,7 @@ fn change_sizes(writes: &[&str], read: &str) {
         return;
     }
     let mut node = Node::start_with(&[("--maxmemory", "64mb"), ("--compress-values", "no"), ("--workers", "2")]);
+    node.check("CONFIG SET maxmemory-policy allkeys-larder", "OK");
     let mut clients = [node.connect(), node.connect()];
     let program_bytes = resident_bytes(node.process_id()).expect("Linux has /proc");
     let mut hot: Vec<String> = Vec::new();

@@ -97,7 +97,7 @@ fn versions_and_help_are_printed() {
 #[test]
 fn settings_are_explained() {
     let all = printed("config explain");
-    has(&all, &["[network]", "port", "6379", "maxmemory-policy", "allkeys-larder", "default"]);
+    has(&all, &["[network]", "port", "6379", "maxmemory-policy", "larder", "default"]);
     let one = printed("--port 7777 config explain port");
     has(&one, &["7777", "--port", "LARDER_PORT", "0 to 65535"]);
     let json = printed("config explain timeout --json");

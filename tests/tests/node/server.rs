@@ -764,7 +764,7 @@ fn info_has_the_larder_version() {
 #[test]
 fn larder_has_an_eviction_policy_of_its_own() {
     let Some(mut node) = Node::larder() else { return };
-    node.check("CONFIG GET maxmemory-policy", r#"["maxmemory-policy", "allkeys-larder"]"#);
+    node.check("CONFIG GET maxmemory-policy", r#"["maxmemory-policy", "larder"]"#);
     node.check("CONFIG SET maxmemory-policy noeviction", "OK");
     node.check("CONFIG SET maxmemory-policy allkeys-larder", "OK");
     assert_eq!(node.info("maxmemory_policy").as_deref(), Some("allkeys-larder"));

@@ -182,7 +182,7 @@ fn set(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
             ("lease-wait-max", new.lease_wait_max.is_some(), ProtocolVersion::LEASE_CONTRACT),
             ("shorten-doubtful", !new.shorten_doubtful, ProtocolVersion::LEASE_CONTRACT),
             ("stale-if-error below stale-while-revalidate", is_shorter_on_error, ProtocolVersion::LEASE_CONTRACT),
-            ("evict", !new.evict, ProtocolVersion::EVICT_FIELD),
+            ("evict", new.evict.is_some(), ProtocolVersion::EVICT_FIELD),
             ("absent-marker", has_marker_field, ProtocolVersion::LEASE_CONTRACT),
         ];
         if let Some((field, ..)) = fields.iter().find(|(_, is_set, since)| *is_set && version < *since) {

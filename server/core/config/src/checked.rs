@@ -427,7 +427,7 @@ mod tests {
         let config = Config::new(values.clone());
         assert_eq!(config.values(), values);
         assert_eq!(config.maxmemory, Bytes(6 << 30));
-        assert_eq!(config.maxmemory_policy, EvictionPolicy::AllkeysLarder);
+        assert_eq!(config.maxmemory_policy, EvictionPolicy::Larder);
         assert_eq!((config.port, config.workers, config.databases), (6379, 4, 16));
         assert_eq!(config.timeout, None);
         assert_eq!(config.slowlog_log_slower_than, Some(Duration::from_millis(10)));

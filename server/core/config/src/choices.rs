@@ -73,6 +73,8 @@ named_variants! {
         Noeviction = "noeviction",
         /// The keys with the fewest hits per byte.
         AllkeysLarder = "allkeys-larder",
+        /// The keys with the fewest hits per byte, among those that can be loaded again.
+        Larder = "larder",
     }
 }
 

@@ -71,6 +71,8 @@ pub struct LiveSettings {
     generation: AtomicU64,
     values: RwLock<SettingValues>,
     started: SettingValues,
+    /// See [`LiveSettings::requirepass_of_next_start`].
+    configured_requirepass: RwLock<String>,
     raw: RawConfig,
     machine: HostResources,
     observer: OnceLock<fn(&Config)>,
@@ -91,6 +93,7 @@ impl LiveSettings {
             generation: AtomicU64::new(0),
             values: RwLock::new(values.clone()),
             started: values,
+            configured_requirepass: RwLock::new(config.requirepass.clone()),
             raw,
             machine,
             observer: OnceLock::new(),
@@ -330,7 +333,23 @@ impl LiveSettings {
     pub fn rewrite(&self) -> Result<(), ConfigRewriteError> {
         let file = self.raw.file.as_ref().ok_or(ConfigRewriteError::NoFile)?;
         let values = self.read().clone();
-        rewrite::rewrite(file, &self.raw, &self.started, &values, &self.machine)
+        rewrite::rewrite(file, &self.raw, &self.started, &values, &self.machine)?;
+        let id = table::find("requirepass").expect("the table has this row");
+        if self.raw.of(id).all(|entry| matches!(entry.source, SettingSource::File { .. })) {
+            *self.configured_requirepass.write().unwrap_or_else(PoisonError::into_inner) = values.get(id).text();
+        }
+        Ok(())
+    }
+
+    /// The `requirepass` that the node's flags, variables and file give it. `CONFIG SET` changes it only through a rewrite.
+    pub fn requirepass_of_next_start(&self) -> String {
+        self.configured_requirepass.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Whether the node has a value for a setting that it would not give up for its cluster's.
+    pub fn has_own_value(&self, name: &str) -> bool {
+        let id = table::find(name).expect("the table has this row");
+        self.raw.of(id).next().is_some() || *self.read().get(id) != id.row().kind.default(&self.machine)
     }
 
     /// The configuration file, if there is one.
@@ -434,7 +453,7 @@ mod tests {
             ("cluster-enabled", "no"),
             ("timeout", "0"),
             ("bind", "* -::*"),
-            ("maxmemory-policy", "allkeys-larder"),
+            ("maxmemory-policy", "larder"),
             ("latency-tracking-info-percentiles", "50 99 99.9"),
             ("slowlog-log-slower-than", "10000"),
             ("shutdown-on-sigint", "default"),
@@ -557,7 +576,7 @@ mod tests {
         let text = failed("hash-max-ziplist-value", "argument must be a memory value");
         assert_eq!(refused(&["hash-max-ziplist-value", "-1"]), text);
         let policies = "volatile-lru, volatile-lfu, volatile-random, volatile-ttl, volatile-lrm, allkeys-lru, \
-                        allkeys-lfu, allkeys-random, allkeys-lrm, noeviction, allkeys-larder";
+                        allkeys-lfu, allkeys-random, allkeys-lrm, noeviction, allkeys-larder, larder";
         let text = failed("maxmemory-policy", &format!("argument(s) must be one of the following: {policies}"));
         assert_eq!(refused(&["maxmemory-policy", "foo"]), text);
         let text = failed("maxclients", "argument must be between 1 and 4294967295 inclusive");

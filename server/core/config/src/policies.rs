@@ -107,10 +107,10 @@ mod tests {
     #[test]
     fn a_node_keeps_its_own_values_even_if_they_are_the_defaults() {
         let joiner = node("cluster-abandon-after 0\nrule b: ttl-jitter 5%\n");
-        joiner.set(&["routing".as_bytes(), "redirect".as_bytes()], true, &mut |_| Ok(())).unwrap();
-        let offer = "cluster-abandon-after 10\nrouting forward\nrule a: lease on\nrule b: lease on\n";
+        joiner.set(&["durability".as_bytes(), "replica".as_bytes()], true, &mut |_| Ok(())).unwrap();
+        let offer = "cluster-abandon-after 10\ndurability quorum\nrule a: lease on\nrule b: lease on\n";
         joiner.inherit(&joiner.missing_policies(offer).0);
-        assert_eq!(joiner.config(), node("routing redirect\nrule a: lease on\nrule b: ttl-jitter 5%\n").config());
+        assert_eq!(joiner.config(), node("durability replica\nrule a: lease on\nrule b: ttl-jitter 5%\n").config());
     }
 
     #[test]

@@ -198,7 +198,7 @@ settings! {
     /// The OOM score adjustments for a primary, a replica and child processes, of which Larder has none.
     oom_score_adj_values: String = node("oom-score-adj-values", line("0 200 800")),
     /// The number of databases for SELECT. Unused ones cost nothing. There are at most 1024, and more cause a warning.
-    databases: u32 = node("databases", whole(16, 1, INT)).restart(),
+    databases: u32 = node("databases", whole(16, 1, INT)).restart().inherited(),
     /// Valkey's setting for the databases of a cluster. A cluster node has this many or `databases`, whichever is more.
     cluster_databases: u32 = node("cluster-databases", whole(1, 1, INT)).restart(),
     /// The directory for the node's files.
@@ -217,7 +217,7 @@ settings! {
     // Snapshots.
     /// Save a snapshot when this many seconds have passed and this many changes have happened since the last one. There
     /// may be several pairs; "" disables snapshots. With any pair, the node also saves when it stops.
-    save: Vec<SavePoint> = persistence("save", SettingKind::SavePoints),
+    save: Vec<SavePoint> = persistence("save", SettingKind::SavePoints).inherited(),
     /// The file name of the snapshot in `dir`.
     dbfilename: String = persistence("dbfilename", text("dump.rdb")).protected(),
     /// How often to write an extra snapshot, with the time in its name; 0 means never. 3600 means every hour on the
@@ -247,10 +247,10 @@ settings! {
     // Append-only files.
     /// Record every write in an append-only file, so that a crash loses less than a snapshot would. The node then loads
     /// this file instead of the snapshot. See docs/operate/persistence.md.
-    appendonly: bool = persistence("appendonly", switch(false)),
+    appendonly: bool = persistence("appendonly", switch(false)).inherited(),
     /// When writes reach the disk: about once a second (`everysec`), before the client gets its reply (`always`), or
     /// when the system decides (`no`).
-    appendfsync: AppendSync = persistence("appendfsync", choice("everysec", AppendSync::NAMES)),
+    appendfsync: AppendSync = persistence("appendfsync", choice("everysec", AppendSync::NAMES)).inherited(),
     /// The prefix of the append-only files' names.
     appendfilename: String = persistence("appendfilename", text("appendonly.aof")).restart(),
     /// The folder in `dir` for the append-only files.
@@ -304,11 +304,12 @@ settings! {
     /// The memory limit of the node. The machine's memory is what the system reports, or the lowest limit of the
     /// process's control groups (v1 or v2). By default, a quarter of it remains for buffers and the system.
     maxmemory: Bytes = memory("maxmemory", SettingKind::MemoryOfMachine { default_percent: 75 }),
-    /// Which keys to evict when maxmemory is reached. allkeys-larder keeps the keys with the most hits per byte. The
-    /// other policies are those of Redis.
+    /// Which keys to evict when maxmemory is reached. larder evicts the cached keys with the fewest hits per byte, and
+    /// keeps others, such as lists and counters without a TTL. allkeys-larder evicts those too. The other policies are
+    /// those of Redis.
     maxmemory_policy: EvictionPolicy =
-        memory("maxmemory-policy", choice("allkeys-larder", EvictionPolicy::NAMES)).inherited(),
-    /// Whether allkeys-larder keeps a key longer if clients took longer to load it. Use no if the origin limits or bills
+        memory("maxmemory-policy", choice("larder", EvictionPolicy::NAMES)).inherited(),
+    /// Whether larder and allkeys-larder keep a key longer if clients took longer to load it. Use no if the origin limits or bills
     /// the number of requests: the hit ratio is slightly higher then.
     evict_by_load_time: bool = memory("evict-by-load-time", switch(true)).inherited(),
     /// Whether cold strings are compressed near maxmemory, so that more keys fit. With no, those that are already

@@ -108,6 +108,8 @@ pub struct Stats {
     pub evicted_clients: AtomicU64,
     /// Pipelines whose writes have waited for a slow replica.
     pub replica_write_delays: AtomicU64,
+    /// Writes that were refused because the node was full and found nothing to evict.
+    pub refused_writes: AtomicU64,
     pub killed_for_input: AtomicU64,
     /// Commands of the primary or of an append-only file that have not had their whole effect.
     pub unexpected_errors: AtomicU64,
@@ -170,6 +172,7 @@ impl Stats {
             killed_for_output: AtomicU64::new(0),
             evicted_clients: AtomicU64::new(0),
             replica_write_delays: AtomicU64::new(0),
+            refused_writes: AtomicU64::new(0),
             killed_for_input: AtomicU64::new(0),
             unexpected_errors: AtomicU64::new(0),
             replication_input: AtomicU64::new(0),
@@ -338,6 +341,7 @@ impl Stats {
             &self.killed_for_output,
             &self.evicted_clients,
             &self.replica_write_delays,
+            &self.refused_writes,
             &self.killed_for_input,
             &self.unexpected_errors,
             &self.replication_input,

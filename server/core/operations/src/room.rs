@@ -7,7 +7,8 @@ use crate::compression;
 use larder_base::user_data::UserData;
 use larder_engine::Engine;
 use larder_engine::context::Ctx;
-use larder_store::{AccessContext, ExpiryMode, each_prefix};
+use larder_store::{AccessContext, Eviction, ExpiryMode, each_prefix};
+use std::sync::atomic::Ordering::Relaxed;
 
 /// A replica is as full as its primary. It delays its acknowledgements only from this pressure, when it has outgrown that.
 const REPLICA_PRESSURE_MIN: f64 = 1.1;
@@ -70,6 +71,34 @@ pub fn make_in_atomic_run(cx: &mut Ctx<'_>) {
                 compression::compress_locked(engine, &mut cx.store, db, key);
             }
         }
+    }
+}
+
+/// What an operator can do about a full node that refuses writes under this policy.
+pub fn remedy(policy: Eviction) -> &'static str {
+    match policy {
+        Eviction::Larder => {
+            "Memory is full of keys that cannot be loaded again, such as lists, hashes and counters without a TTL. Raise \
+             maxmemory. If some are only a cache, give them a TTL or run: CACHE.RULE SET PREFIX evict on. CACHE.TOP lists \
+             the largest prefixes."
+        }
+        Eviction::NoEviction => {
+            "Memory is full, and maxmemory-policy is noeviction. Raise maxmemory, or set the policy larder, which evicts only \
+             cached keys."
+        }
+        _ if policy.volatile_only() => {
+            "Memory is full of keys without a TTL, or under a rule with 'evict off'. Raise maxmemory, or give keys a TTL."
+        }
+        _ => "Memory is full of Bloom filters, or of keys under a rule with 'evict off'. Raise maxmemory.",
+    }
+}
+
+/// Counts a write that is refused for lack of room. The first is logged with the remedy, then the tenth, the hundredth and so on.
+#[cold]
+pub fn note_refusal(engine: &Engine) {
+    let count = engine.stats.refused_writes.fetch_add(1, Relaxed) + 1;
+    if count == 10_u64.pow(count.ilog10()) {
+        tracing::warn!(count, "writes are refused with OOM. {}", remedy(engine.store.eviction()));
     }
 }
 

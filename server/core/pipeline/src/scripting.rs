@@ -27,7 +27,7 @@ use larder_request::words::RequestWords;
 use larder_script::Script;
 use larder_script::digest::HEX_LEN;
 use larder_script::static_analysis::ScriptAccess;
-use larder_store::{Eviction, StripeSet};
+use larder_store::StripeSet;
 use reply_sink::ScriptReply;
 use script_context::{ScriptContext, ScriptLocks, ScriptStart};
 pub use slots::{may_use_other_slots, may_use_undeclared_keys};
@@ -245,12 +245,8 @@ pub fn eval(cx: &mut Ctx<'_>) -> Outcome {
     let engine = cx.engine;
     with_runner(engine, |runner| {
         let (script, counts) = find_with_counts(runner, engine, cx.info, cx.words)?;
-        // The stripes are locked, so nothing can be evicted now.
-        let is_over = engine.store.is_over()
-            && engine.store.eviction() == Eviction::NoEviction
-            && !engine.store.delays_writes()
-            && !engine.store.awaits_compression();
         let transaction = cx.session.atomic;
+        let is_over = transaction.is_some_and(|run| run.lacks_memory);
         let start = ScriptStart { info: cx.info, is_over, has_lease: transaction.is_some_and(|run| run.has_lease) };
         // Only a cluster still needs to know where the keys are.
         let places = if engine.cluster.is_on() { Call::places(cx.info, cx.words, engine) } else { Vec::new() };

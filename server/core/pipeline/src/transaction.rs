@@ -152,7 +152,9 @@ pub fn exec(
         let is_conditional = !session.watched.is_empty();
         let is_read_only = !is_conditional && !queue.flags().contains(Flags::WRITE);
         let pin_owner = PinOwner::for_new_run();
-        let atomic = AtomicRun { is_read_only, is_conditional, pin_owner, ..AtomicRun::default() };
+        let has_scripts = queue.requests.iter().any(|request| request.info.row.scope == LockScope::Script);
+        let lacks_memory = has_scripts && call.lacks_memory();
+        let atomic = AtomicRun { is_read_only, is_conditional, lacks_memory, pin_owner, ..AtomicRun::default() };
         let call = &Call { context: AccessContext { pin_owner, ..call.context }, ..*call };
         let run = TransactionRun { call, queue: &queue, function_changes: RefCell::default() };
         let ran = catch_panic("exec", || match run.needs_barrier() {

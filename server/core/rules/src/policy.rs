@@ -45,8 +45,8 @@ pub struct RulePolicy {
     pub warm: bool,
     /// Whether cold values may be compressed.
     pub compress: bool,
-    /// Whether the keys may be evicted to make room.
-    pub evict: bool,
+    /// Whether the keys may be evicted to make room. See [`RulePolicy::is_for_cache`] for `None`.
+    pub evict: Option<bool>,
     /// The maximum age of the copies from which other nodes of the cluster answer reads. 0 means no copies.
     pub hot_copies: Duration,
     /// What other sites learn of changes. `None` if the keys are local.
@@ -89,7 +89,7 @@ impl Default for RulePolicy {
             circuit_breaker: None,
             warm: true,
             compress: true,
-            evict: true,
+            evict: None,
             hot_copies: Duration::ZERO,
             sites: None,
             site_winner: None,
@@ -331,9 +331,10 @@ pub const RULE_FIELDS: &[RuleField] = &[
     },
     RuleField {
         name: "evict",
-        doc: "on or off: whether a full node may evict the keys. Turn it off for queues and locks. The default is on.",
-        parse: |policy, text| switch(text).map(|on| policy.evict = on),
-        format: |policy| (!policy.evict).then(|| "off".to_owned()),
+        doc: "on or off: whether the keys are cached or kept, whatever their type and TTL. No policy evicts them with off, \
+              which suits locks.",
+        parse: |policy, text| switch(text).map(|on| policy.evict = Some(on)),
+        format: |policy| policy.evict.map(|on| if on { "on" } else { "off" }.to_owned()),
     },
     RuleField {
         name: "hot-copies",
@@ -407,6 +408,14 @@ pub const RULE_FIELDS: &[RuleField] = &[
 ];
 
 impl RulePolicy {
+    /// Whether the rule shows that its keys can be loaded again. One that only limits clients, replicates to other sites or
+    /// turns something off does not.
+    pub fn is_for_cache(&self) -> bool {
+        let protects_loads = self.lease || self.ttl_jitter > 0 || self.absent_value.is_some() || self.guard.is_some();
+        let drops_keys = self.entries_max > 0 || self.memory_max > 0 || self.sites == Some(SiteMode::Invalidate);
+        self.evict.unwrap_or(protects_loads || drops_keys)
+    }
+
     /// Whether writes in other sites concern its keys.
     #[inline]
     pub fn is_shared(&self) -> bool {
@@ -536,7 +545,7 @@ impl RulePolicy {
         if self.lease_blocking && lease_wait(self).is_zero() {
             return Err(RuleError::Incompatible("lease-blocking needs a lease-wait above zero, or no read waits"));
         }
-        if !self.evict && (self.entries_max > 0 || self.memory_max > 0) {
+        if self.evict == Some(false) && (self.entries_max > 0 || self.memory_max > 0) {
             return Err(RuleError::Incompatible("max-entries and max-memory evict keys, which 'evict off' forbids"));
         }
         if self.lease_time.is_zero() {

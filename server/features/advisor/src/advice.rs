@@ -50,7 +50,10 @@ pub fn of(evidence: &Evidence) -> Advice {
         findings.extend(findings::of_rule(prefix, rule).into_iter().filter(|finding| !is_false_alarm(finding)));
     }
     findings.extend(findings::of_routing(evidence));
-    findings.sort_by_key(|finding| (finding.kind != EVICTED_QUEUE, Reverse(finding.saved_ms)));
+    findings.extend(findings::of_refused_writes(evidence));
+    findings.sort_by_key(|finding| {
+        (![EVICTED_QUEUE, findings::REFUSED_WRITES].contains(&finding.kind), Reverse(finding.saved_ms))
+    });
     if findings.len() > FINDINGS_MAX {
         let text = format!("{} smaller findings.", findings.len() - FINDINGS_MAX);
         notes.push(Note { kind: "skipped", prefix: Vec::new(), text });

@@ -103,7 +103,7 @@ fn misses_text(evidence: &Evidence) -> String {
     let percent = |cause: MissCause| (100.0 * evidence.misses[cause as usize] as f64 / all as f64).round();
     let shares = MissCause::ALL.map(|cause| format!("{} % {}", percent(cause), cause.name()));
     let memory = match percent(MissCause::Evicted) {
-        0.0 => "More memory would not help.".to_owned(),
+        0.0 => "More memory would not avoid them.".to_owned(),
         evicted => format!("More memory would avoid up to {evicted} %."),
     };
     format!("{all} misses: {}. {memory}\n", shares.join(", "))

@@ -15,6 +15,8 @@ pub struct Evidence {
     pub misses: [u64; MissCause::ALL.len()],
     pub groups: BTreeMap<Vec<u8>, GroupEvidence>,
     pub rules: BTreeMap<Vec<u8>, RuleEvidence>,
+    /// The writes that full nodes have refused, by the name of their eviction policy.
+    pub refused_writes: BTreeMap<String, u64>,
     /// The count of [`larder_engine::routing_notices`], unless the proposed setting is in force.
     pub cross_slot_commands: u64,
 }
@@ -77,6 +79,10 @@ impl Evidence {
         self.nodes.extend(other.nodes);
         self.misses.iter_mut().zip(other.misses).for_each(|(own, theirs)| *own = own.saturating_add(theirs));
         self.cross_slot_commands = self.cross_slot_commands.saturating_add(other.cross_slot_commands);
+        for (policy, theirs) in other.refused_writes {
+            let own = self.refused_writes.entry(policy).or_default();
+            *own = own.saturating_add(theirs);
+        }
         for (prefix, theirs) in other.groups {
             let own = self.groups.entry(prefix).or_default();
             own.counts.add(&theirs.counts);
@@ -108,6 +114,7 @@ impl Evidence {
         json!({
             "nodes": self.nodes,
             "misses": self.misses,
+            "refused_writes": self.refused_writes,
             "groups": groups,
             "rules": rules,
             "cross_slot_commands": self.cross_slot_commands,
@@ -125,6 +132,7 @@ impl Evidence {
         let (nodes, misses) = (take!(all.get_mut("nodes")?), take!(all.get_mut("misses")?));
         let mut evidence = Evidence { nodes, misses, ..Evidence::default() };
         evidence.cross_slot_commands = all.get("cross_slot_commands").and_then(Value::as_u64).unwrap_or(0);
+        evidence.refused_writes = take!(all.get_mut("refused_writes")?);
         for group in all.get_mut("groups")?.as_array_mut()? {
             let mut counts = LoadCounts::default();
             counts.fields().into_iter().for_each(|(name, count)| *count = group["counts"][name].as_u64().unwrap_or(0));

@@ -71,6 +71,10 @@ impl Advisor {
         if engine.settings.cross_slot() == CrossSlot::Allow {
             evidence.cross_slot_commands = engine.routing_notices.cross_slot_commands.load(Relaxed);
         }
+        let refused_writes = engine.stats.refused_writes.load(Relaxed);
+        if refused_writes > 0 {
+            evidence.refused_writes.insert(engine.store.eviction().name().to_owned(), refused_writes);
+        }
         for (prefix, mut group) in engine.store.load_groups(now_ms) {
             let rule = rules.find(&group.example).map(|rule| rule.prefix.to_vec());
             let is_loaded = rule.as_ref().is_some_and(|rule| engine.rules.is_of_loader(rule));

@@ -5,8 +5,10 @@ use crate::groups::Group;
 use crate::proposal::Proposal;
 use larder_base::duration;
 use larder_engine::routing_notices::CROSS_SLOT_ADVICE;
+use larder_operations::room;
 use larder_rules::lease::loaders_of_first_load;
 use larder_rules::lease_wait;
+use larder_store::Eviction;
 use larder_store::LoadCounts;
 use std::time::Duration;
 
@@ -34,6 +36,7 @@ pub struct Finding {
 }
 
 pub const EVICTED_QUEUE: &str = "evicted queue";
+pub const REFUSED_WRITES: &str = "refused writes";
 
 /// The finding about a cluster's clients. It concerns no prefix, and needs a setting instead of a rule.
 pub fn of_routing(evidence: &Evidence) -> Option<Finding> {
@@ -43,6 +46,24 @@ pub fn of_routing(evidence: &Evidence) -> Option<Finding> {
     }
     let text = format!("commands that cannot span shards, with keys in several slots: {count}. {CROSS_SLOT_ADVICE}.");
     Some(Finding { kind: "cross-slot commands", prefix: Vec::new(), text, saved_ms: 0, loads: None, proposal: None })
+}
+
+/// The findings about nodes that are full and can evict nothing. Only the operator knows which keys may go, so there is no proposal.
+pub fn of_refused_writes(evidence: &Evidence) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (policy, count) in &evidence.refused_writes {
+        let remedy = Eviction::named(policy).map_or("", room::remedy);
+        let text = format!("writes that got OOM: {count}. {remedy}");
+        findings.push(Finding {
+            kind: REFUSED_WRITES,
+            prefix: Vec::new(),
+            text,
+            saved_ms: 0,
+            loads: None,
+            proposal: None,
+        });
+    }
+    findings
 }
 
 impl Group<'_> {

@@ -347,6 +347,7 @@ fn misses_have_causes_and_an_evicted_queue_comes_first() {
     let mut shop = Application::new();
     shop.stampedes("GET product:42", "SET product:42 v PX 1000");
     [
+        "CONFIG SET maxmemory-policy allkeys-larder",
         "RPUSH bull:mail:wait job",
         "SET gone 1",
         "DEL gone",

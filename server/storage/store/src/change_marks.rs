@@ -215,8 +215,13 @@ impl MarkLane {
         }
         let mut lengths = (0..=key.len().min(PREFIX_BYTES_MAX)).filter(|len| kinds & 1 << len != 0);
         lengths.any(|len| self.has_group(db, MarkedGroup::Prefix(&key[..len])))
-            || tags.iter().any(|tag| self.has_group(db, MarkedGroup::Tag(tag)))
+            || self.has_tag_of(db, tags)
             || is_string && self.has_group(db, MarkedGroup::Strings)
+    }
+
+    /// Whether one of these tags was invalidated.
+    pub fn has_tag_of(&self, db: usize, tags: &[Box<[u8]>]) -> bool {
+        tags.iter().any(|tag| self.has_group(db, MarkedGroup::Tag(tag)))
     }
 
     fn has_group(&self, db: usize, group: MarkedGroup<'_>) -> bool {

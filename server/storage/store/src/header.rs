@@ -194,7 +194,7 @@ impl Header {
         Header(self.0 & ((1 << CLOCK_SHIFT) - 1) | (clock as u64) << CLOCK_SHIFT)
     }
 
-    /// Adds one hit for `allkeys-larder`, up to 15.
+    /// Adds one hit for the Larder policies, up to 15.
     pub fn with_hit(self) -> Header {
         const HIT: u64 = 1 << (POLICY_SHIFT + 4);
         if self.0 & (15 * HIT) != 15 * HIT { Header(self.0 + HIT) } else { self }
@@ -203,14 +203,14 @@ impl Header {
 
 /// The 23 bits of the header that belong to the eviction policy in force.
 ///
-/// * `allkeys-larder`: counted uses (4 bits), hits since then (4), queue (7), chunk (5), load cost (3).
+/// * Larder policies: counted uses (4 bits), hits since then (4), queue (7), chunk (5), load cost (3).
 /// * LRU policies: the time of the last access.
 /// * LFU policies: an 8-bit counter and the minute of its last decay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct PolicyBits(pub u32);
 
 impl PolicyBits {
-    /// The bits of a record without hits for `allkeys-larder`.
+    /// The bits of a record without hits for the Larder policies.
     pub fn larder(uses: u8, position: QueuePosition, cost: LoadCost) -> PolicyBits {
         debug_assert!(uses < 16);
         PolicyBits(uses.into()).with_position(position).with_cost(cost)

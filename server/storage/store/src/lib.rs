@@ -48,6 +48,7 @@ mod prefix_stats;
 pub mod record;
 mod request_rates;
 mod resident;
+mod retention;
 mod sampled_eviction;
 mod scan;
 #[cfg(target_arch = "x86_64")]
@@ -97,6 +98,7 @@ pub use prefetch_window::{PrefetchProgress, PrefetchWindow};
 pub use prefix_stats::{KeyStats, PrefixStats, each_prefix};
 pub use record::{NewValue, ValueRef, WriteTime};
 pub use request_rates::RequestedKey;
+pub use retention::{KeyFacts, Retention, ValueFacts};
 pub use store::{Store, StoreOptions, StringView, Totals};
 pub use stripe::{CacheEntry, DATABASES_MAX, DATABASES_USUAL, Key, MissCause};
 pub use tenants::{TenantLimits, TenantUsage, TenantUsages};

@@ -295,7 +295,7 @@ impl<'a> LockedKeys<'a> {
             self.write_pieces(key, placed.pieces(), is_near_limit);
         }
         if is_near_limit {
-            let (db, context) = (self.db, self.context);
+            let context = self.eviction_context(key);
             self.store.make_room_for(&mut self.held, number, context, |stripe| {
                 stripe.bytes_needed(db, key, placed, expiry.is_some())
             });
@@ -309,11 +309,11 @@ impl<'a> LockedKeys<'a> {
         if self.held.stripe_mut(number).begin_chain(self.db, key, bytes) {
             return;
         }
+        let context = self.eviction_context(key);
         for piece in bytes.rchunks_exact(PIECE_LEN) {
             if is_near_limit {
                 self.store.update_accounting(self.held.stripe_mut(number));
-                self.store
-                    .make_room_for(&mut self.held, number, self.context, |stripe| stripe.bytes_needed_for_piece());
+                self.store.make_room_for(&mut self.held, number, context, |stripe| stripe.bytes_needed_for_piece());
             }
             self.held.stripe_mut(number).add_piece(piece);
         }
@@ -433,7 +433,8 @@ impl<'a> LockedKeys<'a> {
         // Even a short edit makes a compressed value plain.
         if self.store.memory_limit.is_near_limit_for(record::grown_capacity(len_min).max(COMPRESSIBLE_LEN_MAX)) {
             self.store.update_accounting(self.held.stripe_mut(number));
-            self.store.make_room_for(&mut self.held, number, context, |stripe| {
+            let eviction_context = self.eviction_context(key);
+            self.store.make_room_for(&mut self.held, number, eviction_context, |stripe| {
                 stripe.bytes_needed_to_edit(db, key, len_min, context)
             });
             if self.held.stripe_mut(number).peek(db, key, context).is_none() {
@@ -507,7 +508,7 @@ impl<'a> LockedKeys<'a> {
         self.held.stripe_mut(key.place.stripe()).set_idle(db, key, idle_ms, context);
     }
 
-    /// Sets the access frequency of a key as LFU policies count it. `allkeys-larder` takes it as the number of uses.
+    /// Sets the access frequency of a key as LFU policies count it. The Larder policies take it as the number of uses.
     pub fn set_frequency(&mut self, key: Key<'_>, frequency: u8) {
         let (db, context) = (self.db, self.context);
         self.held.stripe_mut(key.place.stripe()).set_frequency(db, key, frequency, context);

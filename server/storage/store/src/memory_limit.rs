@@ -12,6 +12,7 @@
 use super::arena::BlockRef;
 use super::compression_turn::CompressionTurn;
 use super::evict::duel::{self, Duel};
+use super::evict::{EvictionPass, SecondChances};
 use super::filled_stripes::FilledStripes;
 use super::hash::{KeyPlace, STRIPES};
 use super::lock::LockedStripes;
@@ -47,17 +48,49 @@ const CHECKED_PART: u64 = 16;
 /// that is as far below its limit has room again.
 const OVERDRAFT_PART: u64 = 8;
 
-/// A transaction or script keeps its keys until it has taken the store beyond the overdraft, and at least this far beyond its
-/// limit. Then it evicts them too, as the process may otherwise run out of memory.
-const PINNED_EXCESS_MIN: u64 = 16 << 20;
+/// A stripe reports its evictions when they amount to this part of the limit, as 1/n. So all stripes together hold back
+/// less than 1/128.
+const REPORTED_PART: u64 = 128 * STRIPES as u64;
+
+/// The units of [`MemoryLimit::evicted`] in one turnover.
+const TURNOVER_UNITS: f64 = (1u64 << 24) as f64;
 
 /// The most evictions in one call, which bounds the caller's delay.
 const EVICTIONS_MAX: usize = 4096;
 
+/// What an eviction makes room for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RoomFor {
+    /// A record, which can take the hole that an evicted one leaves.
+    Record,
+    /// Any other memory. Many records may have to go until a segment is free, so only the memory that is returned counts
+    /// as turnover.
+    Growth,
+}
+
+/// The conditions of one attempt to evict.
+#[derive(Clone, Copy)]
+struct EvictionRequest {
+    context: AccessContext,
+    room_for: RoomFor,
+    chances: SecondChances,
+}
+
+impl EvictionRequest {
+    fn new(context: AccessContext, room_for: RoomFor) -> EvictionRequest {
+        EvictionRequest { context, room_for, chances: SecondChances::Granted }
+    }
+
+    /// The attempt that follows if nothing else can be evicted.
+    fn last_resort(self) -> EvictionRequest {
+        EvictionRequest { chances: SecondChances::Denied, ..self }
+    }
+}
+
 pub(super) struct MemoryLimit {
     used: OwnLine<AtomicI64>,
     /// Bytes that the ghosts of all stripes will take once evictions begin. They count towards the limit; without them
-    /// the store would exceed it by four per cent.
+    /// the store would exceed it by four per cent. The overdrafts of [tenants](super::tenants) are subtracted here.
     reserved: OwnLine<AtomicI64>,
     limit: AtomicU64,
     samples: AtomicU32,
@@ -65,6 +98,8 @@ pub(super) struct MemoryLimit {
     ages: Box<[AtomicU64]>,
     /// The highest age of any stripe so far.
     age: OwnLine<AtomicU64>,
+    /// All evictions of the Larder policies, in [`TURNOVER_UNITS`]. This is the clock of second chances.
+    evicted: OwnLine<AtomicU64>,
     pub filled: FilledStripes,
     pub resident: ResidentWatch,
     pub turn: CompressionTurn,
@@ -97,6 +132,7 @@ impl MemoryLimit {
             samples: AtomicU32::new(samples),
             ages: (0..STRIPES).map(|_| AtomicU64::new(f64::INFINITY.to_bits())).collect(),
             age: OwnLine(AtomicU64::new(0f64.to_bits())),
+            evicted: OwnLine::default(),
             filled: FilledStripes::default(),
             resident: ResidentWatch::default(),
             turn: CompressionTurn::default(),
@@ -234,13 +270,26 @@ impl MemoryLimit {
         self.excess(more) <= self.excess_min.load(Relaxed) + self.memory_max() / OVERDRAFT_PART
     }
 
-    /// The context for an eviction, which heeds pins only while the store can afford it.
+    /// Whether a transaction or script should leave evictions until after its end. Once it is far beyond the limit, it has
+    /// pinned all that a search would find.
     #[inline]
-    fn limit_pins(&self, context: AccessContext) -> AccessContext {
-        if context.pin_owner == PinOwner::NONE || self.excess(0) <= PINNED_EXCESS_MIN || self.is_within_overdraft(0) {
-            return context;
+    fn defers_eviction(&self, pin_owner: PinOwner) -> bool {
+        pin_owner != PinOwner::NONE && (pin_owner == PinOwner::OF_ALL_KEYS || !self.is_within_overdraft(0))
+    }
+
+    /// How many times the limit has been evicted since the start.
+    fn turnovers(&self) -> f64 {
+        self.evicted.load(Relaxed) as f64 / TURNOVER_UNITS
+    }
+
+    /// Adds the evictions of a stripe to the turnovers, once they are worth a write to shared memory.
+    fn report_evictions(&self, stripe: &mut Stripe, bytes: usize) {
+        let limit = self.memory_max();
+        stripe.unreported_evicted_bytes += bytes as u64;
+        if stripe.unreported_evicted_bytes > limit / REPORTED_PART {
+            let part = std::mem::take(&mut stripe.unreported_evicted_bytes) as f64 / limit as f64;
+            self.evicted.fetch_add((part.min(1.0) * TURNOVER_UNITS) as u64, Relaxed);
         }
-        AccessContext { pin_owner: PinOwner::NONE, ..context }
     }
 
     /// Measures the resident memory. `None` before the first tick.
@@ -308,8 +357,10 @@ impl LockedKeys<'_> {
     /// Returns whether it can. The rest of the room is made after the command, as for any collection.
     pub fn make_room_for_growth(&mut self, bytes: usize) -> bool {
         let may_evict = self.context.eviction != Eviction::NoEviction && self.context.is_authoritative();
+        let request = EvictionRequest::new(self.context, RoomFor::Growth);
+        let evict = |request| self.store.evict_elsewhere(&self.held, request);
         while !self.store.memory_limit.is_within_overdraft(bytes) {
-            if !(may_evict && self.store.evict_anywhere(&self.held, self.context)) {
+            if !(may_evict && (evict(request) || evict(request.last_resort()))) {
                 return false;
             }
         }
@@ -406,7 +457,8 @@ impl Store {
             if held.stripe_mut(number).compact() {
                 continue;
             }
-            if self.memory_limit.may_overdraw(lacking) || !self.evict_one(held, number, context) {
+            let request = EvictionRequest::new(context, RoomFor::Record);
+            if self.memory_limit.may_overdraw(lacking) || !self.evict_one(held, number, request) {
                 return;
             }
         }
@@ -424,7 +476,7 @@ impl Store {
             }
             let number = self.lowest_age_stripe(self.memory_limit.filled.random());
             let mut held = LockedStripes::one(self.cells(), number);
-            if !self.evict_one(&mut held, number, context) {
+            if !self.evict_one(&mut held, number, EvictionRequest::new(context, RoomFor::Growth)) {
                 return evicted > 0;
             }
         }
@@ -498,33 +550,37 @@ impl Store {
     }
 
     /// Evicts one record from a locked stripe or from a better candidate.
-    fn evict_one(&self, held: &mut LockedStripes<'_>, number: usize, context: AccessContext) -> bool {
-        let context = self.memory_limit.limit_pins(context);
+    fn evict_one(&self, held: &mut LockedStripes<'_>, number: usize, request: EvictionRequest) -> bool {
+        let context = request.context;
         match context.eviction.family() {
             _ if context.eviction == Eviction::NoEviction || !context.is_authoritative() => false,
-            _ if context.pin_owner == PinOwner::OF_ALL_KEYS => false,
-            PolicyFamily::Larder => self.evict_by_age(held, number, context),
-            PolicyFamily::Lru | PolicyFamily::Lfu => self.evict_worst(held, number, context),
+            _ if self.memory_limit.defers_eviction(context.pin_owner) => false,
+            PolicyFamily::Larder => self.evict_by_age(held, number, request),
+            PolicyFamily::Lru | PolicyFamily::Lfu => self.evict_worst(held, number, request),
         }
     }
 
     /// Evicts from the locked stripe, or from one whose queue age is clearly lower.
-    fn evict_by_age(&self, held: &mut LockedStripes<'_>, number: usize, context: AccessContext) -> bool {
+    fn evict_by_age(&self, held: &mut LockedStripes<'_>, number: usize, request: EvictionRequest) -> bool {
         let other = self.lowest_age_stripe(number);
         // The own stripe is in the CPU's cache, and the insert can take the block that it frees.
         let tolerance = held.stripe(number).queues.age_tolerance();
         if self.memory_limit.age_of(other) + tolerance < self.memory_limit.age_of(number)
             && !held.holds(other)
             && let Some(mut held) = LockedStripes::try_one(self.cells(), other)
-            && self.evict_from(held.stripe_mut(other), other, context)
+            && self.evict_from(held.stripe_mut(other), other, request)
         {
             return true;
         }
-        self.evict_from(held.stripe_mut(number), number, context) || self.evict_anywhere(held, context)
+        self.evict_from(held.stripe_mut(number), number, request)
+            || self.evict_elsewhere(held, request)
+            || self.evict_from(held.stripe_mut(number), number, request.last_resort())
+            || self.evict_elsewhere(held, request.last_resort())
     }
 
     /// Evicts the worst record of samples from a few stripes. One stripe alone may have too few records to choose from.
-    fn evict_worst(&self, held: &mut LockedStripes<'_>, number: usize, context: AccessContext) -> bool {
+    fn evict_worst(&self, held: &mut LockedStripes<'_>, number: usize, request: EvictionRequest) -> bool {
+        let context = request.context;
         // Releasing a segment moves records, so it comes before the sampling.
         if self.evict_negative_from(held.stripe_mut(number), number)
             || self.release_sparse_segment(held.stripe_mut(number))
@@ -538,7 +594,7 @@ impl Store {
         let [first, second] = others.each_ref().map(|other| other.as_ref().map(|(other, held)| held.stripe(*other)));
         let Some((index, found)) = worst_of([Some(held.stripe(number)), first, second], context, self.samples()) else {
             drop(others);
-            return self.evict_anywhere(held, context);
+            return self.evict_elsewhere(held, request);
         };
         match index.checked_sub(1).and_then(|index| others[index].as_mut()) {
             Some((other, held)) => self.evict_sample(held.stripe_mut(*other), *other, found),
@@ -583,9 +639,17 @@ impl Store {
     }
 
     /// Evicts one record from this stripe, or releases a segment if that suffices.
-    fn evict_from(&self, stripe: &mut Stripe, number: usize, context: AccessContext) -> bool {
+    fn evict_from(&self, stripe: &mut Stripe, number: usize, request: EvictionRequest) -> bool {
+        let EvictionRequest { context, room_for, chances } = request;
+        let memory_limit = &self.memory_limit;
         stripe.prefetch_eviction();
-        if self.evict_negative_from(stripe, number) || self.release_sparse_segment(stripe) {
+        if self.evict_negative_from(stripe, number) {
+            return true;
+        }
+        if self.release_sparse_segment(stripe) {
+            if room_for == RoomFor::Growth {
+                memory_limit.report_evictions(stripe, SEGMENT_BYTES);
+            }
             return true;
         }
         if context.eviction.family() != PolicyFamily::Larder {
@@ -593,7 +657,20 @@ impl Store {
             self.evict_sample(stripe, number, found);
             return true;
         }
-        let evicted = stripe.evict_lowest(self.memory_limit.single_use_weight(), context.pin_owner).is_some();
+        let pass =
+            EvictionPass { first: memory_limit.single_use_weight(), turnovers: memory_limit.turnovers(), chances };
+        let counted_bytes = |stripe: &Stripe| match room_for {
+            RoomFor::Record => stripe.live_bytes(),
+            RoomFor::Growth => stripe.data_bytes(),
+        };
+        let before = counted_bytes(stripe);
+        let evicted = stripe.evict_lowest(pass, context.eviction, context.pin_owner).is_some();
+        if evicted {
+            memory_limit.report_evictions(stripe, before.saturating_sub(counted_bytes(stripe)));
+        } else {
+            // If only second chances are left, the stripe is asked again when the other stripes are as old.
+            stripe.queues.catch_up(f64::from_bits(memory_limit.age.load(Relaxed)));
+        }
         let age = if stripe.queues.has_candidates() { stripe.queues.age() } else { f64::INFINITY };
         self.memory_limit.set_age(number, age);
         self.update_accounting(stripe);
@@ -611,14 +688,14 @@ impl Store {
         evicted
     }
 
-    /// Evicts from any stripe that has something to evict, starting at a random one.
-    fn evict_anywhere(&self, held: &LockedStripes<'_>, context: AccessContext) -> bool {
+    /// Evicts from any stripe that is not locked and has something to evict, starting at a random one.
+    fn evict_elsewhere(&self, held: &LockedStripes<'_>, request: EvictionRequest) -> bool {
         let start = random() as usize;
         (0..STRIPES).map(|step| (start + step) % STRIPES).any(|number| {
             self.memory_limit.filled.contains(number)
                 && !held.holds(number)
                 && LockedStripes::try_one(self.cells(), number)
-                    .is_some_and(|mut held| self.evict_from(held.stripe_mut(number), number, context))
+                    .is_some_and(|mut held| self.evict_from(held.stripe_mut(number), number, request))
         })
     }
 

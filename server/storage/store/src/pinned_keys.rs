@@ -5,12 +5,14 @@
 //!
 //! So each such run **pins** the keys that it uses. A stripe has a filter of 64 bits for the keys of the last run that has locked
 //! it. Only evictions with that run's [`PinOwner`] in their context heed the filter, so nothing is unpinned afterwards.
+//!
+//! A run whose keys do not fit exceeds the memory limit, as in Redis. Room is made after its end.
 
 use super::arena::BlockRef;
 use super::hash::KeyPlace;
 use super::locked_keys::LockedKeys;
 use super::policy::lfu::random;
-use super::stripe::Stripe;
+use super::stripe::{AccessContext, Key, Stripe};
 
 /// The transaction or script whose keys an eviction must spare.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -20,7 +22,7 @@ impl PinOwner {
     /// A command on its own, which pins nothing.
     pub const NONE: PinOwner = PinOwner(0);
 
-    /// A run that has seen the whole keyspace, as `KEYS` does. It evicts nothing.
+    /// A run that evicts nothing, such as one that has seen the whole keyspace with `KEYS`.
     pub const OF_ALL_KEYS: PinOwner = PinOwner(u16::MAX);
 
     /// The owner for a new run. If it equals that of an earlier run, a few more keys are spared.
@@ -61,5 +63,15 @@ impl LockedKeys<'_> {
             *pinned = PinnedKeys { owner, filter: 0 };
         }
         pinned.filter |= filter_bit(place);
+    }
+
+    /// The context for evictions that make room for a locked key. A run evicts nothing for a tenant with a quota, since that
+    /// tenant's own keys may have to go at its end.
+    #[inline]
+    pub(super) fn eviction_context(&mut self, key: Key<'_>) -> AccessContext {
+        if self.context.pin_owner != PinOwner::NONE && self.held.stripe_mut(key.place.stripe()).check_quota(key.bytes) {
+            return AccessContext { pin_owner: PinOwner::OF_ALL_KEYS, ..self.context };
+        }
+        self.context
     }
 }

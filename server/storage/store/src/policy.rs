@@ -21,6 +21,8 @@ pub enum Eviction {
     /// Like LRU, but only writes count as accesses.
     AllkeysLrm = 9,
     VolatileLrm = 10,
+    /// Like `AllkeysLarder`, among the [cached](super::Retention) keys.
+    Larder = 11,
 }
 
 /// The meaning of the policy bits in a header.
@@ -35,7 +37,7 @@ pub enum PolicyFamily {
 }
 
 impl Eviction {
-    pub const ALL: [Eviction; 11] = [
+    pub const ALL: [Eviction; 12] = [
         Eviction::NoEviction,
         Eviction::AllkeysLarder,
         Eviction::AllkeysLru,
@@ -47,6 +49,7 @@ impl Eviction {
         Eviction::VolatileTtl,
         Eviction::AllkeysLrm,
         Eviction::VolatileLrm,
+        Eviction::Larder,
     ];
 
     pub fn name(self) -> &'static str {
@@ -62,6 +65,7 @@ impl Eviction {
             Eviction::VolatileTtl => "volatile-ttl",
             Eviction::AllkeysLrm => "allkeys-lrm",
             Eviction::VolatileLrm => "volatile-lrm",
+            Eviction::Larder => "larder",
         }
     }
 
@@ -72,7 +76,7 @@ impl Eviction {
 
     pub fn family(self) -> PolicyFamily {
         match self {
-            Eviction::AllkeysLarder => PolicyFamily::Larder,
+            Eviction::Larder | Eviction::AllkeysLarder => PolicyFamily::Larder,
             Eviction::AllkeysLfu | Eviction::VolatileLfu => PolicyFamily::Lfu,
             _ => PolicyFamily::Lru,
         }
@@ -119,11 +123,11 @@ impl AccessHistory {
 impl AccessContext {
     /// The access statistics in the policy bits, if the policy in force has any to store.
     ///
-    /// `allkeys-larder` converts uses to an LFU frequency, which other servers understand. A key that was never read
+    /// The Larder policies convert uses to an LFU frequency, which other servers understand. A key that was never read
     /// again has none.
     pub fn access_history(self, policy: PolicyBits) -> Option<AccessHistory> {
         match self.eviction {
-            Eviction::AllkeysLarder => {
+            Eviction::Larder | Eviction::AllkeysLarder => {
                 let uses = (policy.uses() + policy.hits()).saturating_sub(1);
                 (uses > 0).then_some(AccessHistory::Frequency(lfu::INITIAL + uses))
             }

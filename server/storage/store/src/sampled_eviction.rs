@@ -61,7 +61,8 @@ pub(super) fn worst_of<const N: usize>(
             let Some(stripe) = stripes[index] else { continue };
             for &found in &blocks[..*len] {
                 let entry = stripe.entry(found);
-                let is_spared = stripe.is_protected(found) || stripe.is_pinned(found, context.pin_owner);
+                let is_spared =
+                    stripe.is_protected(found, context.eviction) || stripe.is_pinned(found, context.pin_owner);
                 if (entry.expiry().is_some() || !context.eviction.volatile_only()) && !is_spared {
                     missing[index] = missing[index].saturating_sub(1);
                     let rank = rank(entry, context);
@@ -100,10 +101,10 @@ impl Stripe {
 impl CacheEntry<'_> {
     /// The rank of an entry among those of its tenant. The highest rank is evicted first.
     ///
-    /// `allkeys-larder` ranks by value per byte, scaled by the load time, which falls with the idle time. `noeviction` ranks by idle time.
+    /// The Larder policies rank by value per byte, scaled by the load time, which falls with the idle time. `noeviction` ranks by idle time.
     pub(super) fn tenant_rank(self, context: AccessContext) -> u64 {
         match context.eviction {
-            Eviction::AllkeysLarder => {
+            Eviction::Larder | Eviction::AllkeysLarder => {
                 let uses = u64::from(self.uses().max(1));
                 (self.idle_ms(context) + CLOCK_STEP_MS / 2) * u64::from(self.scaled_size()) / uses
             }

@@ -52,7 +52,7 @@ impl Default for StoreOptions {
     fn default() -> StoreOptions {
         StoreOptions {
             memory_max: 0,
-            eviction: Eviction::AllkeysLarder,
+            eviction: Eviction::Larder,
             samples: 5,
             lfu_log_factor: 10,
             lfu_decay_minutes: 1,
@@ -556,12 +556,12 @@ impl Store {
         self.lfu[1].store(decay_minutes, Relaxed);
     }
 
-    /// Changes the eviction policy. If the new one uses the header bits differently, all records are updated, which
-    /// takes a while with many keys. The caller holds the barrier.
+    /// Changes the eviction policy. If the new one uses the header bits differently, or may evict records that are
+    /// parked, all records are updated, which takes a while with many keys. The caller holds the barrier.
     pub fn set_eviction(&self, eviction: Eviction, ms: u64) {
         let old = self.eviction();
         self.eviction.store(eviction as u8, Relaxed);
-        if old.family() != eviction.family() {
+        if old.family() != eviction.family() || old == Eviction::Larder && eviction != old {
             let context = self.context(ms);
             self.each_stripe(|stripe| stripe.change_family(context));
         }
@@ -716,11 +716,11 @@ impl Store {
         self.key_count.check(stripe);
         let now = stripe.used_bytes() as i64;
         if now != stripe.accounted_bytes {
-            self.memory_limit.add_used(now - stripe.accounted_bytes);
+            let growth = now - stripe.accounted_bytes;
             stripe.accounted_bytes = now;
-            let reserve = stripe.reserved_bytes() as i64;
-            self.memory_limit.add_reserved(reserve - stripe.accounted_reserve);
-            stripe.accounted_reserve = reserve;
+            stripe.tenant_shares.note_growth(growth);
+            self.update_reserve(stripe);
+            self.memory_limit.add_used(growth);
         }
         if stripe.compression.unreported_bytes > 0 {
             let bytes = std::mem::take(&mut stripe.compression.unreported_bytes);
@@ -732,6 +732,13 @@ impl Store {
             // If the queue is full, the values are dropped here.
             let _ = self.reaper.try_send(ReaperJob::Values(values));
         }
+    }
+
+    /// Updates what counts towards the limit for a stripe, apart from the bytes that it uses.
+    pub(super) fn update_reserve(&self, stripe: &mut Stripe) {
+        let reserve = stripe.reserved_bytes() as i64 - stripe.tenant_shares.overdraft_bytes;
+        self.memory_limit.add_reserved(reserve - stripe.accounted_reserve);
+        stripe.accounted_reserve = reserve;
     }
 }
 

@@ -154,6 +154,8 @@ pub struct Stripe {
     pub(super) marks: Option<Arc<ChangeMarks>>,
     pub(super) pinned: PinnedKeys,
     eviction_hints: EvictionHints,
+    /// The bytes of evicted records that the node's count of turnovers still lacks.
+    pub(super) unreported_evicted_bytes: u64,
 }
 
 const _: () = assert!(super::hash::STRIPES <= 1 << u8::BITS, "the number of a stripe is one byte");
@@ -317,6 +319,7 @@ impl Stripe {
             marks: None,
             pinned: PinnedKeys::default(),
             eviction_hints: EvictionHints::default(),
+            unreported_evicted_bytes: 0,
             load_times,
             hits_taken: 0,
             local_expiries: LocalExpiries::default(),

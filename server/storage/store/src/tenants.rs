@@ -1,13 +1,17 @@
-//! Tenants: key prefixes with their own usage counts. Some have a quota, or are exempt from eviction.
+//! Tenants: key prefixes with their own usage counts. Some have a quota, or decide on the retention of their keys.
 //!
 //! Each stripe counts the usage of each tenant (`stripe/tenant_usage`). For tenants with a quota, the total of the node
 //! is known too. If it exceeds the quota, keys of the tenant itself are evicted: the least valuable of samples from a
 //! few stripes. This works with every eviction policy.
+//!
+//! A transaction or script keeps its keys, so it may take a tenant beyond its quota. Meanwhile the growth of its stripes is
+//! an **overdraft**, which does not count towards the node's limit. So no other tenant loses keys to it.
 
 use super::hash::STRIPES;
 use super::lock::LockedStripes;
 use super::pinned_keys::PinOwner;
 use super::policy::lfu::random;
+use super::retention::Retention;
 use super::store::Store;
 use super::stripe::{AccessContext, Stripe};
 use larder_base::prefix_match::PrefixMap;
@@ -25,12 +29,6 @@ const OTHERS: usize = 3;
 /// The most evictions in one call, which bounds the caller's delay. The rest follows later.
 const EVICTIONS_MAX: usize = 1024;
 
-/// Pinned keys may take a tenant beyond its quota by this part, as 1/n, and by at least this many keys and bytes. Other tenants
-/// lose keys to that excess.
-const PINNED_PART: u64 = 8;
-const PINNED_KEYS_MIN: u64 = 1024;
-const PINNED_BYTES_MIN: u64 = 1 << 20;
-
 /// The number of tenants in a page of [`Tenants`].
 const PAGE_TENANTS: usize = 128;
 
@@ -40,8 +38,8 @@ pub struct TenantLimits {
     pub keys_max: u64,
     /// Bytes as reported by `MEMORY USAGE`.
     pub bytes_max: u64,
-    /// Whether its keys are never evicted.
-    pub is_exempt: bool,
+    /// That of all its keys. With `None`, it depends on the key. No policy evicts the keys of a tenant that says `Kept`.
+    pub retention: Option<Retention>,
 }
 
 impl TenantLimits {
@@ -76,7 +74,7 @@ pub(super) struct Tenant {
     pub counters: Arc<TenantCounters>,
     /// `None` if the tenant has no quota.
     pub quota: Option<TenantQuota>,
-    pub is_exempt: bool,
+    pub retention: Option<Retention>,
 }
 
 /// The quota of a tenant, and its usage on the whole node. Negative entries do not count, as they have a limit of their
@@ -126,16 +124,6 @@ impl TenantQuota {
             max > 0 && held.load(Relaxed) > max as i64
         };
         is_beyond(&self.keys, &self.keys_max) || is_beyond(&self.bytes, &self.bytes_max)
-    }
-
-    /// Whether the tenant exceeds its quota by more than pinned keys may.
-    fn is_far_over(&self) -> bool {
-        let is_beyond = |held: &AtomicI64, max: &AtomicU64, excess_min: u64| {
-            let max = max.load(Relaxed);
-            max > 0 && held.load(Relaxed) > max.saturating_add(excess_min.max(max / PINNED_PART)).cast_signed()
-        };
-        is_beyond(&self.keys, &self.keys_max, PINNED_KEYS_MIN)
-            || is_beyond(&self.bytes, &self.bytes_max, PINNED_BYTES_MIN)
     }
 
     /// Whether less than a part of the quota is free, such as a sixteenth.
@@ -189,7 +177,12 @@ impl Tenants {
     /// Whether a key is exempt from eviction.
     #[inline]
     pub fn exempts(&self, key: &[u8]) -> bool {
-        self.has_exempt && self.find(key).is_some_and(|number| self.get(number).is_exempt)
+        self.has_exempt && self.retention(key) == Some(Retention::Kept)
+    }
+
+    /// The retention that the tenant of a key demands.
+    pub fn retention(&self, key: &[u8]) -> Option<Retention> {
+        self.get(self.find(key)?).retention
     }
 
     #[inline]
@@ -206,7 +199,7 @@ impl Tenants {
     fn set(&mut self, prefix: &[u8], limits: TenantLimits) -> bool {
         let number = self.numbers.get(prefix).copied();
         let old = number.map(|number| self.get(number));
-        if let Some(old) = old.filter(|old| old.quota.is_some() == limits.is_any() && old.is_exempt == limits.is_exempt)
+        if let Some(old) = old.filter(|old| old.quota.is_some() == limits.is_any() && old.retention == limits.retention)
         {
             if let Some(quota) = &old.quota {
                 quota.set(limits);
@@ -217,9 +210,9 @@ impl Tenants {
             prefix: prefix.into(),
             counters: old.map(|old| old.counters.clone()).unwrap_or_default(),
             quota: limits.is_any().then(|| TenantQuota::new(limits)),
-            is_exempt: limits.is_exempt,
+            retention: limits.retention,
         };
-        self.has_exempt |= limits.is_exempt;
+        self.has_exempt |= limits.retention == Some(Retention::Kept);
         self.put(number.unwrap_or(self.numbers.len() as u32), Arc::new(tenant));
         true
     }
@@ -275,7 +268,10 @@ impl Store {
         if needs_recount {
             *tenants = (!next.numbers.is_empty()).then(|| Arc::new(next));
             for number in self.stripes() {
-                self.with_stripe(number, |stripe| stripe.set_tenants(number, tenants.clone()));
+                self.with_stripe(number, |stripe| {
+                    stripe.set_tenants(number, tenants.clone());
+                    self.update_reserve(stripe);
+                });
             }
             return;
         }
@@ -325,27 +321,33 @@ impl Store {
         if has_pins && held.stripe(own).tenant_shares.is_deferred {
             return true;
         }
+        // The write that has exceeded the quota belongs to the overdraft.
+        self.update_accounting(held.stripe_mut(own));
         let Some((tenants, over)) = held.stripe_mut(own).take_over_quota() else { return false };
-        let without_pins = AccessContext { pin_owner: PinOwner::NONE, ..context };
         let mut left = if context.is_authoritative() { EVICTIONS_MAX } else { 0 };
         for number in over {
             let Some(quota) = &tenants.get(number).quota else { continue };
             while quota.is_over() && left > 0 && self.evict_of(held, own, &tenants, number, context) {
                 left -= 1;
             }
-            while has_pins
-                && quota.is_far_over()
-                && left > 0
-                && self.evict_of(held, own, &tenants, number, without_pins)
-            {
-                left -= 1;
-            }
             if (left == 0 || has_pins && quota.is_over()) && context.is_authoritative() {
                 held.stripe_mut(own).mark_over_quota(number);
             }
         }
-        held.stripe_mut(own).tenant_shares.is_deferred = has_pins;
-        held.stripe_mut(own).tenant_shares.is_over()
+        let stripe = held.stripe_mut(own);
+        stripe.tenant_shares.is_deferred = has_pins;
+        if !stripe.tenant_shares.is_over() && stripe.tenant_shares.overdraft_bytes > 0 {
+            self.end_overdraft(stripe);
+        }
+        stripe.tenant_shares.is_over()
+    }
+
+    /// Returns the memory that the evicted keys of a tenant have left in a stripe, and lets the rest count again.
+    fn end_overdraft(&self, stripe: &mut Stripe) {
+        while stripe.arena.is_sparse() && stripe.release_segment() {}
+        self.update_accounting(stripe);
+        stripe.tenant_shares.overdraft_bytes = 0;
+        self.update_reserve(stripe);
     }
 
     /// Evicts one key of a tenant: the least valuable of samples from the locked stripe and a few others.

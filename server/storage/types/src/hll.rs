@@ -28,7 +28,8 @@ const INDEX_BITS: u32 = 14;
 const COUNT_BITS: u32 = u64::BITS - INDEX_BITS;
 
 const HEADER: usize = 16;
-const MAGIC: &[u8] = b"HYLL";
+/// The first bytes of every HyperLogLog.
+pub const MAGIC: &[u8] = b"HYLL";
 const ENCODING_AT: usize = 4;
 const DENSE: u8 = 0;
 const SPARSE: u8 = 1;

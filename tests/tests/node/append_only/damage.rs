@@ -254,3 +254,17 @@ fn a_snapshot_may_precede_the_commands_of_a_single_file() {
     node.check("MGET a b", r#"["1", "2"]"#);
     assert!(!aof_folder(node.folder()).exists());
 }
+
+#[test]
+fn a_key_that_replaces_a_hash_with_only_expired_fields_is_replayed() {
+    let home = Launch::new();
+    let mut node = start_in(home.folder(), &ALWAYS);
+    node.check("DEBUG SET-ACTIVE-EXPIRE 0", "OK");
+    node.check("HSET k f v", "1");
+    node.check("HPEXPIRE k 1 FIELDS 1 f", "[1]");
+    let since = std::time::Instant::now();
+    wait_until("the field has expired", || since.elapsed().as_millis() > 2);
+    node.check("BF.ADD k item", "1");
+    restart(home.folder(), &mut node, &ALWAYS);
+    node.check("BF.EXISTS k item", "1");
+}

@@ -59,7 +59,7 @@ pub fn encoding(entry: CacheEntry<'_>) -> &'static str {
 const FREQ: Command = Command {
     name: "FREQ",
     run: frequency,
-    summary: "Returns the access frequency of a key, on the logarithmic scale of the LFU policies. Needs one, or allkeys-larder.",
+    summary: "Returns the access frequency of a key, on the logarithmic scale of the LFU policies. Needs one, or a Larder policy.",
     since: "4.0.0",
     ..OBJECT_SUBCOMMAND
 };
@@ -71,7 +71,7 @@ fn frequency(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         cx.reply.null();
         return REPLIED;
     };
-    if context.eviction == Eviction::AllkeysLarder {
+    if context.eviction.family() == PolicyFamily::Larder {
         // The record only counts a few uses. Frequent ones are in the samples of the last seconds.
         let requests = cx.engine.store.activity.requests(cx.session.db, key.bytes, context.now_ms);
         cx.reply.int(lfu::after(requests.max(entry.uses().into()), context.lfu_log_factor).into());
@@ -131,8 +131,9 @@ fn refcount(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
 
 /// Whether a policy stores the last access or the access frequency of each key.
 fn keeps_accesses(policy: Eviction) -> bool {
-    use Eviction::{AllkeysLarder, AllkeysLfu, AllkeysLru, VolatileLfu, VolatileLru};
-    matches!(policy, AllkeysLarder | AllkeysLru | AllkeysLfu | VolatileLru | VolatileLfu) || policy.ignores_reads()
+    use Eviction::{AllkeysLarder, AllkeysLfu, AllkeysLru, Larder, VolatileLfu, VolatileLru};
+    matches!(policy, Larder | AllkeysLarder | AllkeysLru | AllkeysLfu | VolatileLru | VolatileLfu)
+        || policy.ignores_reads()
 }
 
 /// Redis shares one object for each integer below 10 000. Larder stores integers in the record itself and shares
@@ -216,7 +217,7 @@ mod tests {
             if matches!(eviction, Eviction::AllkeysLfu | Eviction::VolatileLfu) {
                 client.check("OBJECT FREQ k", ":5");
                 client.check("OBJECT IDLETIME k", lfu);
-            } else if eviction == Eviction::AllkeysLarder {
+            } else if matches!(eviction, Eviction::Larder | Eviction::AllkeysLarder) {
                 client.check("OBJECT FREQ k", ":5");
                 (0..100).for_each(|_| client.check("GET k", "$1 v"));
                 client.check("OBJECT FREQ k", ":9");

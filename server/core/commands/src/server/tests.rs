@@ -145,7 +145,7 @@ fn info_counts_events() {
         ("errorstat_ERR", "count=2"),
         ("total_error_replies", "2"),
         ("db0", "keys=2,expires=0,avg_ttl=0,subexpiry=0"),
-        ("maxmemory_policy", "allkeys-larder"),
+        ("maxmemory_policy", "larder"),
     ] {
         assert_eq!(value_of(&info, field), value, "{field}");
     }

@@ -12,11 +12,12 @@ use larder_config::{LiveSettings, RuleLine};
 use larder_request::error_reply::ErrorReply;
 use larder_rules::rule_set::RULES_MAX;
 use larder_rules::{Rule, RulePolicy, RuleSet};
-use larder_store::{Store, TenantLimits};
+use larder_store::{Retention, Store, TenantLimits};
 use parking_lot::Mutex;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::Bound;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
@@ -118,11 +119,32 @@ impl FeatureCounts {
     }
 }
 
-fn tenant_limits(policy: &RulePolicy) -> TenantLimits {
-    TenantLimits { keys_max: policy.entries_max, bytes_max: policy.memory_max, is_exempt: !policy.evict }
-}
-
 impl RuleSources {
+    /// What the store needs to know about a merged rule. Unlike other fields, `evict off` and origins also hold for the keys
+    /// of longer rules, so that adding one never exposes them by accident.
+    fn tenant_limits(&self, rule: &Rule) -> TenantLimits {
+        let Rule { prefix, policy, .. } = rule;
+        let enclosing = || (0..=prefix.len()).rev().map(|len| &prefix[..len]);
+        let evict = enclosing().find_map(|prefix| self.merged.get(prefix)?.policy.evict);
+        let has_quota = policy.entries_max > 0 || policy.memory_max > 0;
+        let retention = if evict == Some(false) && !has_quota {
+            Some(Retention::Kept)
+        } else if policy.is_for_cache() || enclosing().any(|prefix| self.of_loader.contains_key(prefix)) {
+            Some(Retention::Cached)
+        } else {
+            None
+        };
+        TenantLimits { keys_max: policy.entries_max, bytes_max: policy.memory_max, retention }
+    }
+
+    /// Makes the store get all rules under a prefix again, as their retention may have changed.
+    fn reapply_below(&mut self, prefix: &[u8]) {
+        for rules in [&self.cluster, &self.local, &self.of_loader] {
+            let following = rules.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
+            self.unapplied.extend(following.map(|(own, _)| own).take_while(|own| own.starts_with(prefix)).cloned());
+        }
+    }
+
     /// Updates the merged rule of a prefix after one of its sources has changed.
     fn merge(&mut self, prefix: &[u8]) {
         let policy = self.cluster.get(prefix).or(self.local.get(prefix)).or(self.of_loader.get(prefix));
@@ -130,6 +152,7 @@ impl RuleSources {
         if old.as_ref().map(|old| &old.policy) == policy {
             return;
         }
+        let changes_evict = old.as_ref().and_then(|old| old.policy.evict) != policy.and_then(|policy| policy.evict);
         if let Some(old) = &old {
             self.features.add(&old.policy, -1);
         }
@@ -147,6 +170,9 @@ impl RuleSources {
             None => merged.remove(prefix),
         }
         self.unapplied.insert(prefix.into());
+        if changes_evict {
+            self.reapply_below(prefix);
+        }
     }
 
     /// Sets or deletes one of the node's own rules.
@@ -517,16 +543,17 @@ impl Rules {
 
     /// The limits on keys and bytes of each rule's prefix, in the order of the rules.
     pub fn room_limits(&self) -> Vec<(Box<[u8]>, TenantLimits)> {
-        self.all().iter().map(|rule| (rule.prefix.clone(), tenant_limits(&rule.policy))).collect()
+        let state = self.state.lock();
+        state.merged.iter().map(|rule| (rule.prefix.clone(), state.tenant_limits(rule))).collect()
     }
 
     /// Passes the prefixes and limits of changed rules to the store, and returns these prefixes. The caller holds no stripe.
     pub fn update_tenants(&self, store: &Store) -> BTreeSet<Box<[u8]>> {
         let _order = self.store_order.lock();
         let prefixes = std::mem::take(&mut self.state.lock().unapplied);
-        let rules = self.all();
         let change = |prefix: Box<[u8]>| {
-            let limits = rules.get(&prefix).map(|rule| tenant_limits(&rule.policy));
+            let state = self.state.lock();
+            let limits = state.merged.get(&prefix).map(|rule| state.tenant_limits(rule));
             (prefix, limits)
         };
         store.change_tenants(&prefixes.iter().cloned().map(change).collect::<Vec<_>>());
@@ -616,9 +643,12 @@ impl Rules {
     pub fn set_loader_rules(&self, rules: BTreeMap<Box<[u8]>, RulePolicy>) {
         self.change(|state| {
             let prefixes: BTreeSet<Box<[u8]>> = state.of_loader.keys().chain(rules.keys()).cloned().collect();
-            state.of_loader = rules;
+            let before = std::mem::replace(&mut state.of_loader, rules);
             for prefix in &prefixes {
                 state.merge(prefix);
+                if before.contains_key(prefix) != state.of_loader.contains_key(prefix) {
+                    state.reapply_below(prefix);
+                }
             }
         });
     }

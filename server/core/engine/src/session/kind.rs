@@ -138,6 +138,8 @@ pub struct AtomicRun {
     pub is_read_only: bool,
     /// Whether its writes may depend on what it has read: a transaction that watches keys, or a script after a read.
     pub is_conditional: bool,
+    /// Whether no room could be made before a transaction with scripts began.
+    pub lacks_memory: bool,
     /// What its commands have spent of the work that they share.
     pub work_spent: usize,
     /// Keeps the keys that it has used from eviction.

@@ -25,7 +25,7 @@ use larder_persist::rdb::RdbValue;
 use larder_persist::rdb::file::RdbEntry;
 use larder_persist::rdb::file_write::{self, EntryMetadata};
 use larder_store::change_marks::{ChangeMarks, HEADER_BYTES, IMAGE_BYTES, MarkLane, MarksHeader, MarksMemory};
-use larder_store::{KeyFacts, Retention};
+use larder_store::{KeyFacts, Retention, ValueFacts};
 use record::MarksRecord;
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -99,11 +99,11 @@ impl FileChanges {
 
 /// Whether the key of an entry is cached or kept.
 pub fn retention_of(engine: &Engine, entry: &RdbEntry) -> Retention {
-    let string = match &entry.value {
-        RdbValue::String(text) => Some(&text[..]),
-        RdbValue::Object(_) => None,
+    let value = match &entry.value {
+        RdbValue::String(text) => ValueFacts::String(text),
+        RdbValue::Object(object) => ValueFacts::Collection(object),
     };
-    engine.store.retention(KeyFacts { key: &entry.key, has_ttl: entry.expiry_ms.is_some(), string })
+    engine.store.retention(KeyFacts { key: &entry.key, has_ttl: entry.expiry_ms.is_some(), value })
 }
 
 /// The seeds for the store's hasher: those of the marks in the folder, which go by the hashes of keys, or new ones.
@@ -166,7 +166,7 @@ fn has_lane_for(header: &MarksHeader, path: &Path) -> bool {
 /// The field with which [`replace_file`] ends the file at `path`.
 fn file_id_field(path: &Path) -> io::Result<Vec<u8>> {
     let mut field = Vec::new();
-    file_write::push_aux(&mut field, AUX_FILE_ID, &format!("{:#018x}", files::instance_id(&fs::metadata(path)?)));
+    file_write::push_aux(&mut field, AUX_FILE_ID, format!("{:#018x}", files::instance_id(&fs::metadata(path)?)));
     Ok(field)
 }
 

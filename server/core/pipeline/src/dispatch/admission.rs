@@ -359,6 +359,9 @@ impl Call<'_> {
             _ if !may_write && store.awaits_compression() => Room::Made,
             _ => self.make_room(),
         };
+        if room == Room::Lacking && needs_memory {
+            room::note_refusal(self.engine);
+        }
         match (room, caller) {
             (Room::Pending, _) if may_write => Ok(self.push_back()),
             (Room::Lacking, Caller::ScriptStart { .. }) if needs_memory => Err(ErrorReply::text(

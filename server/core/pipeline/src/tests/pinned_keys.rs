@@ -5,7 +5,7 @@ use larder_store::StoreOptions;
 
 const LIMIT: u64 = 5 << 20;
 const VALUE_LEN: usize = 300_000;
-const POLICIES: [&str; 3] = ["allkeys-larder", "allkeys-lru", "allkeys-random"];
+const POLICIES: [&str; 4] = ["larder", "allkeys-larder", "allkeys-lru", "allkeys-random"];
 const ROUNDS: usize = 60;
 
 fn node(policy: &str) -> TestClient {
@@ -108,12 +108,16 @@ fn a_quota_spares_the_keys_of_a_transaction_until_its_end() {
 }
 
 #[test]
-fn a_script_that_writes_many_times_the_limit_takes_bounded_memory() {
-    let script = "redis.call('KEYS', '*') for i = 1, 1000 do redis.call('SET', 'k' .. i, string.rep('x', 100000)) end";
+fn a_script_that_writes_many_times_the_limit_keeps_its_keys_until_its_end() {
+    let script = "for i = 1, 400 do redis.call('SET', 'k' .. i, string.rep('x', 100000)) end \
+                  local found = 0 for i = 1, 400 do found = found + redis.call('EXISTS', 'k' .. i) end return found";
     for policy in POLICIES {
         let mut client = node(policy);
-        client.call(&[b"EVAL", script.as_bytes(), b"0"]);
-        assert!(client.node.store.used_bytes() < LIMIT + (24 << 20), "{policy}");
+        assert_eq!(client.call(&[b"EVAL", script.as_bytes(), b"0"]), b":400\r\n", "{policy}");
+        for _ in 0..400 {
+            client.check("SET last v", "+OK");
+        }
+        assert!(client.node.store.used_bytes() <= LIMIT, "{policy}");
     }
 }
 

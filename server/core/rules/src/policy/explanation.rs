@@ -117,8 +117,12 @@ impl RulePolicy {
         if !self.compress {
             sentences.push("Its value is not compressed when memory is short.".to_owned());
         }
-        if !self.evict {
-            sentences.push("It is never evicted. A node that is full of such keys refuses writes.".to_owned());
+        match self.evict {
+            Some(true) => sentences.push("It may be evicted, whatever its type and TTL.".to_owned()),
+            Some(false) => {
+                sentences.push("It is never evicted. A node that is full of such keys refuses writes.".to_owned());
+            }
+            None => {}
         }
         if self.hot_copies > Duration::ZERO {
             sentences.push(format!(

@@ -1,4 +1,4 @@
-//! The eviction policy `allkeys-larder`: GDSF on FIFO queues.
+//! The eviction policies `larder` and `allkeys-larder`: GDSF on FIFO queues.
 //!
 //! A record is worth `H = L + w(f) / size`. `f` is its number of uses, `size` its size in bytes divided by its relative
 //! load time, and `L` the age of the stripe when the record was queued. The record with the lowest `H` is evicted, and
@@ -14,6 +14,10 @@
 //! * [`duel`]: the weight of a single use, `w(1)`, determined by two small shadow caches.
 //! * [`load_cost`]: the load time of a record, by which its size is scaled. Queues only get scaled sizes.
 //!
+//! GDSF alone would evict a record in constant use if it is large, since `f` is bounded, or if its stripe has few others.
+//! So such a record gets a **second chance** in place of its eviction. It waits in a queue of its own for a part of a
+//! **turnover**, in which the node evicts as many bytes as its limit. A hit in that time brings it back.
+//!
 //! The caller stores four things in a record's header: its [`QueuePosition`] (12 bits), its `uses` and its `hits` (4
 //! bits each), and its [`load_cost::LoadCost`] (3 bits).
 //!
@@ -23,7 +27,7 @@
 //! * Hit: `hits = min(15, hits + 1)`.
 //! * Record deleted, expired or moved to another stripe: call [`queues::Queues::removed`].
 //! * After all of these except a hit: call [`queues::Queues::sweep`].
-//! * Over the limit: call [`queues::Queues::pop_lowest`] and follow its [`EvictionDecision`], until there is room.
+//! * Over the limit: call [`queues::Queues::pop_candidate`] and follow [`EvictionPass::decide`], until there is room.
 //!
 //! The limit applies to the whole node. The caller evicts from the stripe with the lowest [`queues::Queues::age`] among
 //! the one that is written to and two random ones; one is nearly as good. With 300 records in each stripe, the hit
@@ -98,6 +102,11 @@ pub struct QueuePosition {
 impl QueuePosition {
     /// The number of different chunk numbers.
     pub const CHUNKS: u8 = 32;
+
+    /// Whether the record was queued with [`PARKED_SIZE`].
+    pub fn is_parked(self) -> bool {
+        self.queue == queues::PARKED
+    }
 }
 
 /// A record that the caller found for an entry.
@@ -130,7 +139,52 @@ impl QueuedRecord {
     pub fn decide(&self) -> EvictionDecision {
         match self.hits {
             0 => EvictionDecision::Evict,
-            p => EvictionDecision::Requeue { f: self.uses.saturating_add(p).min(USES_MAX) },
+            _ => EvictionDecision::Requeue { f: self.uses_with_hits() },
+        }
+    }
+
+    /// The uses of the record once its hits are counted.
+    pub fn uses_with_hits(&self) -> u8 {
+        self.uses.saturating_add(self.hits).min(USES_MAX)
+    }
+}
+
+/// Whether records that come up early get a second chance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SecondChances {
+    Granted,
+    /// The node has nothing else to evict.
+    Denied,
+}
+
+/// The state of the node that an eviction from a stripe depends on.
+#[derive(Clone, Copy, Debug)]
+pub struct EvictionPass {
+    /// The weight of a single use; see [`duel`].
+    pub first: f32,
+    /// How many times the node has evicted its limit. It never decreases.
+    pub turnovers: f64,
+    pub chances: SecondChances,
+}
+
+/// What to do with a record that [`queues::Queues::pop_candidate`] returned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CandidateDecision {
+    /// As [`EvictionDecision::Requeue`].
+    Requeue { f: u8 },
+    /// Call [`queues::Queues::push_second_chance`].
+    SecondChance(queues::SecondChance),
+    /// As [`EvictionDecision::Evict`].
+    Evict,
+}
+
+impl EvictionPass {
+    /// [`QueuedRecord::decide`] with second chances.
+    pub fn decide(&self, candidate: &queues::EvictionCandidate) -> CandidateDecision {
+        match (candidate.record.decide(), candidate.chance, self.chances) {
+            (EvictionDecision::Requeue { f }, ..) => CandidateDecision::Requeue { f },
+            (_, Some(chance), SecondChances::Granted) => CandidateDecision::SecondChance(chance),
+            _ => CandidateDecision::Evict,
         }
     }
 }

@@ -17,7 +17,7 @@
 //! and a push or removal adds at most one.
 
 use super::fifo::{AgedFifo, OldestEntry};
-use super::{QueueEntry, QueuePosition, QueuedRecord, RecordHash, queue_of, weight};
+use super::{EvictionPass, QueueEntry, QueuePosition, QueuedRecord, RecordHash, SecondChances, queue_of, weight};
 use crate::prefetch_hints::address_of;
 use larder_base::allocator;
 
@@ -33,6 +33,12 @@ pub(super) const SMALLEST_BITS: u32 = 6;
 /// The queue for [`super::PARKED_SIZE`].
 pub(super) const PARKED: u8 = CLASSES as u8 * LEVELS;
 
+/// A record that is worth less than this part of an unread one, as 1/n, counts as large.
+const LARGE_PART: f32 = 32.0;
+
+/// The uses from which a record gets a long second chance however large it is. With fewer, the hit ratio would fall.
+const BUSY_USES_MIN: u8 = 9;
+
 /// The entries that a call of [`Queues::sweep`] examines.
 pub const SWEEP_STEPS: usize = 4;
 /// Stale entries that are tolerated in addition to half of the live ones.
@@ -43,7 +49,32 @@ const PARTS_PUSHED: f64 = 16.0;
 /// and by another 1024th after each sweep.
 const PARTS_SWEPT: f64 = 1024.0;
 
-const _: () = assert!((PARKED as usize) < QUEUES_MAX);
+const _: () = assert!((SecondChance::Long.queue() as usize) < QUEUES_MAX);
+
+/// How long a record waits for a hit in place of its eviction. Each length has a queue, whose entries have turnovers in place
+/// of ages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SecondChance {
+    /// Lets a large record show that it is in use.
+    Short,
+    /// Keeps a record that has shown that.
+    Long,
+}
+
+impl SecondChance {
+    const ALL: [SecondChance; 2] = [SecondChance::Short, SecondChance::Long];
+
+    const fn queue(self) -> u8 {
+        PARKED + 1 + self as u8
+    }
+
+    fn turnovers(self) -> f64 {
+        match self {
+            SecondChance::Short => 1.0 / 32.0,
+            SecondChance::Long => 1.0 / 8.0,
+        }
+    }
+}
 
 /// The queues of a stripe. Without memory of its own while empty.
 pub struct Queues {
@@ -51,6 +82,8 @@ pub struct Queues {
     first: f32,
     /// The worth of the last candidate for eviction.
     last_worth: f32,
+    /// The moving average of the worth of candidates that were never read; 0 before the first.
+    unread_worth: f32,
     live: u32,
     entries: u32,
     /// Heap bytes of all FIFOs.
@@ -87,6 +120,8 @@ pub struct EvictionCandidate {
     pub position: QueuePosition,
     /// The record as `look` returned it.
     pub record: QueuedRecord,
+    /// What it deserves if it comes up sooner than records that nobody reads. `None` also after a second chance.
+    pub chance: Option<SecondChance>,
 }
 
 impl Default for Queues {
@@ -102,6 +137,7 @@ impl Queues {
             age: 0.0,
             first: 0.5,
             last_worth: 0.0,
+            unread_worth: 0.0,
             live: 0,
             entries: 0,
             fifo_bytes: 0,
@@ -114,17 +150,25 @@ impl Queues {
 
     /// Queues a record of a scaled size at the present age. Returns the position for its header.
     pub fn push(&mut self, name: RecordHash, size: u32, f: u8) -> QueuePosition {
-        let queue = queue_of(size, f);
+        self.push_to(queue_of(size, f), name.into(), self.age, worth(size, f, self.first) / PARTS_PUSHED)
+    }
+
+    /// Queues a candidate for a second chance, instead of evicting it. Returns the position for its header.
+    pub fn push_second_chance(&mut self, name: RecordHash, chance: SecondChance, turnovers: f64) -> QueuePosition {
+        self.push_to(chance.queue(), name.into(), turnovers, chance.turnovers() / PARTS_PUSHED)
+    }
+
+    #[inline(always)]
+    fn push_to(&mut self, queue: u8, entry: QueueEntry, age: f64, slack: f64) -> QueuePosition {
         let row = self.row_or_new(queue);
-        let (entry, slack) = (QueueEntry::from(name), worth(size, f, self.first) / PARTS_PUSHED);
         let Queue { fifo, live, numbers } = &mut self.queues[row];
         let before = fifo.bytes();
-        let chunk = fifo.place(entry, self.age, slack, numbers);
-        fifo.put(entry, self.age, slack);
+        let chunk = fifo.place(entry, age, slack, numbers);
+        fifo.put(entry, age, slack);
         *live += 1;
         self.fifo_bytes = self.fifo_bytes - before + fifo.bytes();
         if fifo.len() == 1 {
-            self.lows[row] = self.age + least_worth(queue, self.first);
+            self.lows[row] = age + least_worth(queue, self.first);
         }
         self.live += 1;
         self.entries += 1;
@@ -139,7 +183,35 @@ impl Queues {
         [self.ids.as_ptr().addr(), address_of(queue), address_of(&queue.live), rest, chunk, head, end]
     }
 
-    /// Removes the least valuable record from its queue. `None` if no record is queued.
+    /// Removes a record whose second chance is over, or else the least valuable one, as [`Queues::pop_lowest`] does.
+    pub fn pop_candidate(
+        &mut self,
+        pass: EvictionPass,
+        mut look: impl FnMut(QueueEntry, QueuePosition) -> Option<QueuedRecord>,
+    ) -> Option<EvictionCandidate> {
+        for chance in SecondChance::ALL {
+            while let Some(row) = self.row(chance.queue())
+                && let Some(front) = self.front(row)
+                && (pass.chances == SecondChances::Denied || front.age + chance.turnovers() <= pass.turnovers)
+            {
+                let position = QueuePosition { queue: chance.queue(), chunk: front.chunk };
+                let seen = look(front.entry, position);
+                self.drop_front(row, seen.is_some());
+                if let Some(record) = seen {
+                    return Some(EvictionCandidate {
+                        value: self.age,
+                        entry: front.entry,
+                        position,
+                        record,
+                        chance: None,
+                    });
+                }
+            }
+        }
+        self.pop_lowest(pass.first, look)
+    }
+
+    /// Removes the least valuable record from its queue. `None` if all records are parked or have a second chance.
     ///
     /// The caller follows [`QueuedRecord::decide`] of [`EvictionCandidate::record`]. If the record must stay for another
     /// reason, it is pushed again.
@@ -169,7 +241,24 @@ impl Queues {
             }
             self.drop_front(row, true);
             self.last_worth = (value - front.age) as f32;
-            return Some(EvictionCandidate { value, entry: front.entry, position, record: seen });
+            let chance = self.chance_of(&seen, front.age);
+            if seen.uses_with_hits() <= 1 {
+                self.unread_worth += (self.last_worth - self.unread_worth) / 8.0;
+            }
+            return Some(EvictionCandidate { value, entry: front.entry, position, record: seen, chance });
+        }
+    }
+
+    /// See [`EvictionCandidate::chance`]. The record is the last candidate, and was queued at the age `since`.
+    fn chance_of(&self, record: &QueuedRecord, since: f64) -> Option<SecondChance> {
+        if self.last_worth >= self.unread_worth {
+            // The stripe has so few other records that its age would leap to this value.
+            let is_alone = self.age - since < f64::from(self.last_worth) / 4.0;
+            (record.uses > 1 && is_alone).then_some(SecondChance::Long)
+        } else if record.uses >= BUSY_USES_MIN {
+            Some(SecondChance::Long)
+        } else {
+            (self.last_worth * LARGE_PART < self.unread_worth).then_some(SecondChance::Short)
         }
     }
 
@@ -189,12 +278,12 @@ impl Queues {
         self.age = self.age.max(value);
     }
 
-    /// Raises the age of empty queues to that of the node's other stripes.
+    /// Raises the age of queues without ranked records to that of the node's other stripes.
     ///
     /// Eviction chooses the stripe with the lowest age. A stripe that starts with a low age would be emptied until it
     /// has caught up.
     pub fn catch_up(&mut self, age: f64) {
-        if !self.has_candidates() {
+        if self.ids.iter().all(|&id| id >= PARKED) {
             self.age = self.age.max(age);
         }
     }
@@ -413,7 +502,9 @@ impl Queues {
         let Queue { fifo, numbers, .. } = &mut self.queues[row];
         let OldestEntry { entry, chunk, age } = fifo.front()?;
         let before = fifo.bytes() + sweep.kept.bytes();
-        let slack = least_worth(sweep.queue, self.first) / PARTS_SWEPT;
+        let scale =
+            if sweep.queue > PARKED { SecondChance::Short.turnovers() } else { least_worth(sweep.queue, self.first) };
+        let slack = scale / PARTS_SWEPT;
         let old = QueuePosition { queue: sweep.queue, chunk };
         let new = QueuePosition { queue: sweep.queue, chunk: sweep.kept.place(entry, age, slack, numbers) };
         let was_tail = sweep.kept.len() == 0;
@@ -450,7 +541,7 @@ fn worth(size: u32, f: u8, first: f32) -> f64 {
 
 /// The least possible value of the queue's records relative to their ages.
 fn least_worth(queue: u8, first: f32) -> f64 {
-    if queue == PARKED {
+    if queue >= PARKED {
         return f64::INFINITY;
     }
     let (class, level) = (u32::from(queue / LEVELS), queue % LEVELS);

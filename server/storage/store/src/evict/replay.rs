@@ -18,8 +18,11 @@ mod saved_time;
 use super::duel::Duel;
 use super::ghost::Ghost;
 use super::load_cost::LoadCost;
-use super::queues::Queues;
-use super::{EvictionDecision, QueueEntry, QueuePosition, QueuedRecord, RecordHash, USES_MAX, queue_of, uses};
+use super::queues::{EvictionCandidate, Queues};
+use super::{
+    CandidateDecision, EvictionPass, QueueEntry, QueuePosition, QueuedRecord, RecordHash, SecondChances, USES_MAX,
+    queue_of, uses,
+};
 use crate::load_times::LoadTimes;
 use std::collections::HashMap;
 use std::io::BufRead;
@@ -98,6 +101,7 @@ struct ReplayNode {
     age: f64,
     looks: u64,
     evictions: u64,
+    turnovers: f64,
 }
 
 /// A 64-bit mix (SplitMix64).
@@ -164,6 +168,7 @@ impl ReplayNode {
             age: 0.0,
             looks: 0,
             evictions: 0,
+            turnovers: 0.0,
         }
     }
 
@@ -228,23 +233,46 @@ impl ReplayNode {
 
     fn evict(&mut self, own: usize) {
         let victim = self.victim(own);
-        let first = self.duel.as_ref().map_or(0.5, Duel::single_use_weight);
-        let wide = self.stripes.len() == 1;
-        let stripe = &mut self.stripes[victim];
-        while let Some((key, seen, value)) = stripe.lowest(first, &mut self.looks) {
-            let Record { bytes, cost, .. } = stripe.take(key);
-            if let EvictionDecision::Requeue { f } = seen.decide() {
-                stripe.push(key, bytes, f, cost, wide);
-                continue;
+        let count = self.stripes.len();
+        for chances in [SecondChances::Granted, SecondChances::Denied] {
+            if (0..count).any(|step| self.evict_from((victim + step) % count, chances)) {
+                return;
             }
-            stripe.queues.evicted(value);
-            stripe.ghost.resize((stripe.bytes as f64 * 0.9) as u64, (stripe.records.len() as f64 * 0.9) as usize);
-            stripe.ghost.remember(mix(u64::from(key)), seen.uses, bytes);
-            self.used -= u64::from(bytes);
-            self.age = stripe.queues.age();
-            self.evictions += 1;
-            return;
         }
+    }
+
+    fn evict_from(&mut self, number: usize, chances: SecondChances) -> bool {
+        let first = self.duel.as_ref().map_or(0.5, Duel::single_use_weight);
+        let pass = EvictionPass { first, turnovers: self.turnovers, chances };
+        let wide = self.stripes.len() == 1;
+        let stripe = &mut self.stripes[number];
+        while let Some(candidate) = stripe.lowest(pass, &mut self.looks) {
+            let EvictionCandidate { record: seen, value, .. } = candidate;
+            let key = seen.handle as u32;
+            let Record { bytes, cost, .. } = stripe.take(key);
+            match pass.decide(&candidate) {
+                CandidateDecision::Requeue { f } => stripe.push(key, bytes, f, cost, wide),
+                CandidateDecision::SecondChance(chance) => {
+                    let name = name_of(key, wide);
+                    let position = stripe.queues.push_second_chance(name, chance, pass.turnovers);
+                    stripe.add(key, name, Record { position, bytes, cost, f: seen.uses, p: 0 });
+                }
+                CandidateDecision::Evict => {
+                    stripe.queues.evicted(value);
+                    stripe
+                        .ghost
+                        .resize((stripe.bytes as f64 * 0.9) as u64, (stripe.records.len() as f64 * 0.9) as usize);
+                    stripe.ghost.remember(mix(u64::from(key)), seen.uses, bytes);
+                    self.used -= u64::from(bytes);
+                    self.turnovers += f64::from(bytes) / self.limit as f64;
+                    self.age = stripe.queues.age();
+                    self.evictions += 1;
+                    return true;
+                }
+            }
+        }
+        stripe.queues.catch_up(self.age);
+        false
     }
 }
 
@@ -253,8 +281,13 @@ impl ReplayStripe {
         let name = name_of(key, wide);
         let position = self.queues.push(name, cost.scale(bytes), f);
         debug_assert_eq!(position.queue, queue_of(cost.scale(bytes), f));
-        self.bytes += u64::from(bytes);
-        self.records.insert(key, Record { position, bytes, cost, f, p: 0 });
+        self.add(key, name, Record { position, bytes, cost, f, p: 0 });
+    }
+
+    /// Stores a record that has just been queued.
+    fn add(&mut self, key: u32, name: RecordHash, record: Record) {
+        self.bytes += u64::from(record.bytes);
+        self.records.insert(key, record);
         self.by_entry.entry(name.into()).or_default().push(key);
         let ReplayStripe { queues, records, by_entry, .. } = self;
         queues.sweep(|entry, old, new| {
@@ -263,16 +296,15 @@ impl ReplayStripe {
         });
     }
 
-    fn lowest(&mut self, first: f32, looks: &mut u64) -> Option<(u32, QueuedRecord, f64)> {
+    fn lowest(&mut self, pass: EvictionPass, looks: &mut u64) -> Option<EvictionCandidate> {
         let ReplayStripe { queues, records, by_entry, .. } = self;
-        let candidate = queues.pop_lowest(first, |entry, position| {
+        queues.pop_candidate(pass, |entry, position| {
             *looks += 1;
             let &key = by_entry.get(&entry)?.iter().find(|key| records[key].position == position)?;
             let record = &records[&key];
             let size = record.cost.scale(record.bytes);
             Some(QueuedRecord { size, uses: record.f, hits: record.p, handle: u64::from(key) })
-        })?;
-        Some((candidate.record.handle as u32, candidate.record, candidate.value))
+        })
     }
 
     fn take(&mut self, key: u32) -> Record {

@@ -5,6 +5,8 @@ use super::super::compressed_value::CompressedValue;
 use super::super::compression::CompressionUsage;
 use super::super::pieces::PIECE_BYTES;
 use super::*;
+use crate::evict::{EvictionPass, SecondChances};
+use crate::policy::Eviction;
 
 /// Sums over the records of a stripe.
 #[derive(Default, Debug, PartialEq, Eq)]
@@ -133,7 +135,8 @@ impl Stripe {
     /// Evicts all keys that the queues lead to. Returns the number of remaining keys, which no eviction would ever
     /// reach.
     pub fn drain_by_queues(&mut self) -> usize {
-        while self.evict_lowest(0.5, Default::default()).is_some() {}
+        let pass = EvictionPass { first: 0.5, turnovers: 0.0, chances: SecondChances::Denied };
+        while self.evict_lowest(pass, Eviction::AllkeysLarder, Default::default()).is_some() {}
         self.all_keys()
     }
 }

@@ -27,7 +27,7 @@ const COLD_AFTER_MS: u64 = 2 * CLOCK_STEP_MS;
 /// The same for policies that know nothing but the time of the last access.
 const LRU_COLD_AFTER_MS: u64 = 1_000;
 
-/// With `allkeys-larder`, a value with fewer hits is cold however recent they are.
+/// With the Larder policies, a value with fewer hits is cold however recent they are.
 const HOT_HITS_MIN: u8 = 8;
 
 /// The fewest hits in a window.
@@ -140,8 +140,8 @@ impl CacheEntry<'_> {
             CompressionScope::Cold => len >= COMPRESSIBLE_LEN_MIN,
             CompressionScope::All => len > 0,
         };
-        // The sizes of negative entries are summed up elsewhere.
-        (is_in_scope && !record::cache_meta(self.at).is_negative()).then_some(len)
+        // The sizes of negative entries are summed up elsewhere, and eviction must be able to recognize a counter.
+        (is_in_scope && !record::cache_meta(self.at).is_negative() && !self.is_counter()).then_some(len)
     }
 
     /// Whether the value is a plain string with these bytes.

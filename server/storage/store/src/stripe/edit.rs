@@ -70,7 +70,8 @@ impl Stripe {
             return self.remove_at(db, place, opened.at, opened.found);
         }
         self.schedule_field_expiry(db, place, opened.next_field_expiry, opened.found, context);
-        if bytes != opened.bytes && !opened.is_new {
+        // A parked hash may be evicted once all its fields have a TTL.
+        if !opened.is_new && (bytes != opened.bytes || has_expiring && self.is_parked(opened.found)) {
             self.requeue(db, place, opened.found);
         }
     }

@@ -1,14 +1,15 @@
 //! The eviction policy in a stripe: records accesses in headers, queues records, and evicts the least valuable one.
 
 use super::super::evict::load_cost::LoadCost;
-use super::super::evict::{self, QueueEntry, QueuePosition, QueuedRecord, RecordHash};
+use super::super::evict::{self, CandidateDecision, EvictionPass, QueueEntry, QueuePosition, QueuedRecord, RecordHash};
 use super::super::header::PolicyBits;
 use super::super::pinned_keys::PinOwner;
-use super::super::policy::{PolicyFamily, lfu, lru};
+use super::super::policy::{Eviction, PolicyFamily, lfu, lru};
+use super::super::retention::Retention;
 use super::super::{record, table};
 use super::*;
 
-/// The most protected records that are parked in place of one eviction, which takes some microseconds.
+/// The most records that are parked or get a second chance in place of one eviction, which takes some microseconds.
 const SPARED_MAX: usize = 256;
 
 /// The most pinned records that one eviction passes over. The same record may come up each time.
@@ -47,9 +48,16 @@ impl Stripe {
 
     /// Adds a record at the end of its queue. `size` is [scaled](LoadCost::scale) by its load time.
     fn push(&mut self, db: usize, place: KeyPlace, size: u32, f: u8) -> QueuePosition {
+        let name = self.name_for_queue(db, place);
+        self.queues.push(name, size, f)
+    }
+
+    /// Identifies a record that is about to be queued.
+    #[inline(always)]
+    fn name_for_queue(&mut self, db: usize, place: KeyPlace) -> RecordHash {
         let wide = self.is_wide(db, place);
         self.split |= u64::from(wide) << place.local();
-        self.queues.push(RecordHash { slot: place.local() as u8, hash: table::short_hash(place.hash), wide }, size, f)
+        RecordHash { slot: place.local() as u8, hash: table::short_hash(place.hash), wide }
     }
 
     /// Clears the queues and the ghost.
@@ -148,9 +156,21 @@ impl Stripe {
         if self.is_exempt(found) { evict::PARKED_SIZE } else { self.entry(found).scaled_size() }
     }
 
-    /// Whether eviction must spare a record. A Bloom filter that was evicted would deny all of its items.
-    pub(crate) fn is_protected(&self, found: BlockRef) -> bool {
-        matches!(self.lasting_object(found), Some(Object::Bloom(_))) || self.is_exempt(found)
+    /// Whether a policy must spare a record. A Bloom filter that was evicted would deny all of its items.
+    pub(crate) fn is_protected(&self, found: BlockRef, eviction: Eviction) -> bool {
+        if matches!(self.lasting_object(found), Some(Object::Bloom(_))) {
+            return true;
+        }
+        if eviction != Eviction::Larder {
+            return self.is_exempt(found);
+        }
+        let facts = self.entry(found).facts();
+        Retention::of(facts, self.tenant_shares.retention_of(facts.key), eviction) == Retention::Kept
+    }
+
+    /// Whether a record is in the queue that eviction leaves alone. A protected one gets there when it is the cheapest.
+    pub(super) fn is_parked(&self, found: BlockRef) -> bool {
+        self.family == PolicyFamily::Larder && record::header(self.arena.at(found)).policy().position().is_parked()
     }
 
     /// The collection of a record that has no expiry.
@@ -211,37 +231,41 @@ impl Stripe {
         self.ghost.resize(live / 10 * 9, records / 10 * 9);
     }
 
-    /// Evicts the least valuable record, or parks some protected ones. `None` if there is none to evict.
-    pub(crate) fn evict_lowest(&mut self, first: f32, pin_owner: PinOwner) -> Option<()> {
+    /// Evicts the least valuable record, or sets some aside that must stay. `None` if there is none to evict.
+    pub(crate) fn evict_lowest(&mut self, pass: EvictionPass, eviction: Eviction, pin_owner: PinOwner) -> Option<()> {
         let mut spared = 0;
         let mut pinned = 0;
-        loop {
+        while spared < SPARED_MAX {
             let Stripe { queues, dbs, arena, hasher, split, .. } = self;
             let mut doubtful = Vec::new();
             let look = |entry, position| find_queued(dbs, arena, hasher, *split, entry, position, &mut doubtful);
-            let lowest = queues.pop_lowest(first, look);
+            let lowest = queues.pop_candidate(pass, look);
             self.requeue_all(doubtful);
             let lowest = lowest?;
             let found = lowest.record.handle as BlockRef;
             let at = self.arena.at(found);
             let place = self.hasher.place(record::key(at));
-            match lowest.record.decide() {
-                evict::EvictionDecision::Requeue { f } => self.push_again(place, found, lowest.record.size, f),
-                evict::EvictionDecision::Evict if self.is_protected(found) => {
-                    self.push_again(place, found, evict::PARKED_SIZE, lowest.record.uses);
+            if self.is_protected(found, eviction) {
+                self.push_again(place, found, evict::PARKED_SIZE, lowest.record.uses_with_hits());
+                spared += 1;
+                continue;
+            }
+            match pass.decide(&lowest) {
+                CandidateDecision::Requeue { f } => self.push_again(place, found, lowest.record.size, f),
+                CandidateDecision::SecondChance(chance) => {
+                    let name = self.name_for_queue(record::db(at), place);
+                    let position = self.queues.push_second_chance(name, chance, pass.turnovers);
+                    self.set_queued(found, lowest.record.uses, position);
                     spared += 1;
-                    if spared == SPARED_MAX {
-                        return Some(());
-                    }
                 }
-                evict::EvictionDecision::Evict if self.is_pinned(found, pin_owner) => {
+                CandidateDecision::Evict if self.is_pinned(found, pin_owner) => {
                     self.push_again(place, found, lowest.record.size, lowest.record.uses);
                     pinned += 1;
                     if pinned == PINNED_MAX {
                         return None;
                     }
                 }
-                evict::EvictionDecision::Evict => {
+                CandidateDecision::Evict => {
                     // Each prefetch here has some of the work to hide behind. The next record to evict probably has
                     // the same database and size as this one.
                     self.prefetch_ghost(place);
@@ -255,22 +279,28 @@ impl Stripe {
                     let db = record::db(at);
                     let at = self.position_of(db, place, found);
                     self.hint_queued_line(db, next);
-                    // `pop_lowest` has removed it from its queue already.
+                    // `pop_candidate` has removed it from its queue already.
                     self.remove_unqueued(db, place, at, found);
                     self.ghost.remember(place.hash, lowest.record.uses, bytes);
                     self.sweep();
                     self.hint_queued_records(db, next, units);
-                    return Some(());
+                    break;
                 }
             }
         }
+        Some(())
     }
 
     /// Queues a record again that was taken from its queue, with `f` uses and no hits.
     fn push_again(&mut self, place: KeyPlace, found: BlockRef, size: u32, f: u8) {
+        let position = self.push(record::db(self.arena.at(found)), place, size, f);
+        self.set_queued(found, f, position);
+    }
+
+    /// Stores the new position of a record in its header, with `f` uses and no hits.
+    fn set_queued(&self, found: BlockRef, f: u8, position: QueuePosition) {
         let at = self.arena.at(found);
         let header = record::header(at);
-        let position = self.push(record::db(at), place, size, f);
         record::set_header(at, header.with_policy(PolicyBits::larder(f, position, header.policy().cost())));
     }
 }

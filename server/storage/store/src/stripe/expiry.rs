@@ -129,12 +129,24 @@ impl Stripe {
         if record::has_expired(self.arena.at(found), now_ms) {
             self.expired(found, now_ms);
         } else {
-            if let Some(Object::Hash(hash)) = self.entry(found).object() {
-                self.expired_fields += hash.len() as u64;
-            }
-            self.report_record(found, ChangeKind::FieldsExpired { is_last: true });
+            self.all_fields_expired(found);
         }
         self.remove_at(db, place, at, found);
+    }
+
+    /// Whether all fields of a hash have expired, and this node decides that.
+    pub(super) fn has_only_expired_fields(&self, place: KeyPlace, found: BlockRef, context: AccessContext) -> bool {
+        context.is_authoritative()
+            && !self.is_importing(place.local())
+            && are_all_fields_expired(self.arena.at(found), context.expiry_now_ms())
+    }
+
+    /// Counts and reports a hash that is about to be deleted because all its fields have expired.
+    pub(super) fn all_fields_expired(&mut self, found: BlockRef) {
+        if let Some(Object::Hash(hash)) = self.entry(found).object() {
+            self.expired_fields += hash.len() as u64;
+        }
+        self.report_record(found, ChangeKind::FieldsExpired { is_last: true });
     }
 
     /// Whether a record has expired or was invalidated. If so, it is deleted, provided that this node decides that.

@@ -11,13 +11,13 @@ impl CacheEntry<'_> {
         record::header(self.at).policy()
     }
 
-    /// The number of uses, if the policy is `allkeys-larder`. Other policies use the bits differently.
+    /// The number of uses, under a Larder policy. Other policies use the bits differently.
     pub fn uses(self) -> u32 {
         let policy = self.policy();
         u32::from(policy.uses()) + u32::from(policy.hits())
     }
 
-    /// The size that the queues of `allkeys-larder` go by: the footprint, scaled by the load time.
+    /// The size that the queues of the Larder policies go by: the footprint, scaled by the load time.
     pub(crate) fn scaled_size(self) -> u32 {
         self.policy().cost().scale(self.footprint())
     }

@@ -67,7 +67,7 @@ impl Stripe {
         record::set_header(at, header.with_clock(clock).with_policy(policy));
     }
 
-    /// Sets the access frequency of a key as LFU policies count it. `allkeys-larder` takes it as the number of uses,
+    /// Sets the access frequency of a key as LFU policies count it. The Larder policies take it as the number of uses,
     /// and LRU policies ignore it.
     pub fn set_frequency(&mut self, db: usize, key: Key<'_>, frequency: u8, context: AccessContext) {
         let Some((_, found)) = self.find_live(db, key, context) else { return };

@@ -4,6 +4,7 @@
 //! records are counted again in steps, leaf by leaf in the order of their hashes. So the position of a record tells
 //! whether it was counted. Without tenants, all this only tests one pointer.
 
+use super::super::retention::Retention;
 use super::super::tenants::{TenantQuota, Tenants};
 use super::super::walk::{Stride, WalkCursor};
 use super::*;
@@ -28,6 +29,8 @@ pub(crate) struct TenantShares {
     over: Vec<u32>,
     /// Whether those tenants are waiting for the end of a transaction or script that has pinned their keys.
     pub is_deferred: bool,
+    /// The bytes by which the stripe has grown while a tenant was over its quota.
+    pub overdraft_bytes: i64,
     /// The size of all member sets.
     member_bytes: usize,
     /// The keys that are exempt from eviction.
@@ -72,6 +75,19 @@ impl TenantShares {
         !self.over.is_empty()
     }
 
+    /// Follows a change of the stripe's size in the overdraft.
+    #[inline]
+    pub(crate) fn note_growth(&mut self, bytes: i64) {
+        if self.is_over() || bytes < 0 {
+            self.overdraft_bytes = (self.overdraft_bytes + bytes).max(0);
+        }
+    }
+
+    /// The retention that the tenant of a key demands.
+    pub(crate) fn retention_of(&self, key: &[u8]) -> Option<Retention> {
+        self.tenants.as_ref()?.retention(key)
+    }
+
     /// The quota of a key's tenant.
     pub(crate) fn quota_of(&self, key: &[u8]) -> Option<&TenantQuota> {
         let tenants = self.tenants.as_ref()?;
@@ -99,7 +115,7 @@ impl TenantShares {
         let share = self.by_tenant.entry(tenant).or_default();
         share.keys = share.keys.wrapping_add_signed(keys as isize);
         share.bytes = share.bytes.wrapping_add_signed(bytes as isize);
-        if tenants.get(tenant).is_exempt {
+        if tenants.get(tenant).retention == Some(Retention::Kept) {
             self.exempt_keys = self.exempt_keys.wrapping_add_signed(keys as isize);
         }
         if let Some(quota) = &tenants.get(tenant).quota {
@@ -267,6 +283,17 @@ impl Stripe {
         }
     }
 
+    /// Whether the tenant of a key has a quota. Records it if that is exceeded, so that a write counts as an overdraft.
+    pub(crate) fn check_quota(&mut self, key: &[u8]) -> bool {
+        let Some(tenants) = &self.tenant_shares.tenants else { return false };
+        let Some(tenant) = tenants.find(key) else { return false };
+        let Some(quota) = &tenants.get(tenant).quota else { return false };
+        if quota.is_over() {
+            self.mark_over_quota(tenant);
+        }
+        true
+    }
+
     /// Takes the list of tenants that exceed their quota.
     pub(crate) fn take_over_quota(&mut self) -> Option<(Arc<Tenants>, Vec<u32>)> {
         let over = std::mem::take(&mut self.tenant_shares.over);
@@ -287,7 +314,7 @@ impl Stripe {
             let Element::Int(id) = members.key(members.random(&mut lfu::random)?) else { return None };
             let found = self.member(id as u64)?;
             let entry = self.entry(found);
-            let is_spared = self.is_protected(found) || self.is_pinned(found, context.pin_owner);
+            let is_spared = self.is_protected(found, context.eviction) || self.is_pinned(found, context.pin_owner);
             (!is_spared).then(|| (entry.tenant_rank(context), found))
         };
         // With two members, both samples may hit the same key. With more, that is rare.

@@ -85,6 +85,10 @@ impl Stripe {
             self.forget_labels(db, key.place);
             let cost = self.measure_load(db, key.place, found, expiry, context);
             policy = if cost == LoadCost::UNKNOWN { policy } else { policy.with_cost(cost) };
+        } else if old.is_kind(BlockKind::Object) && self.has_only_expired_fields(key.place, found, context) {
+            // The command has found no key. Replicas and files must have none either when they run it.
+            self.all_fields_expired(found);
+            self.forget_labels(db, key.place);
         } else if old_expiry.is_some() && expiry > old_expiry {
             self.watch_use(db, key.bytes, context.now_ms, |group| &mut group.counts.renewals);
         }
@@ -276,10 +280,6 @@ impl Stripe {
             self.watch_use(db, key.bytes, context.now_ms, |group| &mut group.counts.renewals);
         }
         self.unhide(found);
-        if matches!(self.lasting_object(found), Some(Object::Bloom(_))) {
-            // It may be parked.
-            self.requeue(db, key.place, found);
-        }
         self.change_expiry(db, key, at, found, expiry);
         if meta.is_expired() && expiry.is_some_and(|expiry| expiry <= context.now_ms) {
             // The primary invalidated the value, and this is its expiry. The value can still be served stale.
@@ -300,6 +300,10 @@ impl Stripe {
     ) {
         let from = self.arena.at(found);
         let (old, date) = (record::expiry(from), record::date(from));
+        if old.is_none() && self.is_parked(found) {
+            // With an expiry, it may be evicted.
+            self.requeue(db, key.place, found);
+        }
         if record::header(from).has_expiry_word() && (expiry.is_some() || date.is_some()) {
             // An expiry also takes room in the wheel.
             let weight = self.tenant_bytes(found);

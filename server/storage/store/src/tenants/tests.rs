@@ -28,7 +28,7 @@ fn set(store: &Store, name: &str, len: usize) {
 
 fn tenants(all: &[(&str, u64, u64)]) -> Vec<(Box<[u8]>, TenantLimits)> {
     let one = |(prefix, keys_max, bytes_max): &(&str, u64, u64)| {
-        (prefix.as_bytes().into(), TenantLimits { keys_max: *keys_max, bytes_max: *bytes_max, is_exempt: false })
+        (prefix.as_bytes().into(), TenantLimits { keys_max: *keys_max, bytes_max: *bytes_max, retention: None })
     };
     all.iter().map(one).collect()
 }
