@@ -378,7 +378,12 @@ impl SnapshotLoader {
         match changes.age_of(db, entry, metadata) {
             EntryAge::Current => return false,
             // The filter of a flushed database would deny the keys that were added since.
-            _ if entry.guard().is_none() && marks::retention_of(engine, entry) == Retention::Kept => return false,
+            _ if entry.guard().is_none()
+                && marks::retention_of(engine, entry) == Retention::Kept
+                && !changes.lane.has_tag_of(db, &metadata.labels.tags) =>
+            {
+                return false;
+            }
             EntryAge::Outdated => self.left_out.outdated += 1,
             EntryAge::Unproven => self.left_out.unproven += 1,
         }

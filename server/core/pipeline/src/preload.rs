@@ -4,7 +4,7 @@
 //! before the stop, and those that clients make meanwhile.
 //!
 //! Kept keys come from the snapshot alone: mixed with later ones, a job could be in neither of two queues. Only a node that
-//! has no snapshots takes them from the list.
+//! has loaded no snapshot takes them from the list.
 //!
 //! A key that is not loaded gets a mark. The node does not notice all changes to a key that it lacks, and the list may be
 //! loaded again after the next crash.
@@ -377,8 +377,8 @@ fn insert(
     };
     let is_replicated = engine.replication.records_writes();
     let is_invalid = engine.recent_invalidations.may_be_invalid(TOKEN_BEFORE_START, &entry.key, &tags);
-    let has_snapshots = engine.warm.snapshot_s.load(Relaxed) > 0 || !engine.settings.save().is_empty();
-    let is_left_to_snapshot = has_snapshots && marks::retention_of(engine, &entry) == Retention::Kept;
+    let has_snapshot = engine.warm.snapshot_s.load(Relaxed) > 0;
+    let is_left_to_snapshot = has_snapshot && marks::retention_of(engine, &entry) == Retention::Kept;
     let is_wanted = is_listed && !is_left_to_snapshot && !is_invalid && (is_portable || !is_replicated);
     let payload = (is_wanted && is_replicated).then(|| rdb::dump_for_replicas(&entry.value));
     let mut keys = engine.store.lock_one(place.stripe(), db, context);

@@ -32,7 +32,7 @@ pub(super) fn change_data(client: &mut TestClient) {
 pub(super) fn check_data(client: &mut TestClient, has_marks: bool) {
     client.check("LRANGE {a}jobs 0 -1", r#"["one", "two"]"#);
     client.check("HGET {a}job state", "waiting");
-    client.check("GET {a}id", "5000");
+    client.check("GET {a}id", r#""5000""#);
     client.check("EXISTS {a}active {a}session:hash {a}session:string {a}page:changed", "0");
     client.check("GET {a}page:same", if has_marks { "text" } else { "nil" });
 }
@@ -257,12 +257,23 @@ fn a_killed_cluster_node_has_the_rules_of_its_cluster_before_it_loads() {
     client.check("SAVE", "OK");
     change_data(&mut client);
     client.check("DEL row:{a}", "1");
-    // A later entry of the log records that the rule's entry is committed.
-    client.check("CACHE.RULE SET other: lease on", "OK");
     cluster.kill(owner);
     cluster.run(owner);
     cluster.wait_until("the node serves", |cluster| !cluster.client(owner).call("GET {a}id").is_error());
     let mut client = cluster.client(owner);
     check_data(&mut client, true);
     client.check("EXISTS row:{a}", "0");
+}
+
+#[test]
+fn invalidated_tags_and_hashes_whose_fields_expire_do_not_return() {
+    let home = Launch::new();
+    let mut node = start(home.folder(), &SAVES);
+    node.check_all(&["HSET tagged name old", "HSET other name old", "HSET session user ann"], "1");
+    for command in ["CACHE.TAG tagged product", "CACHE.TAG other user", "HEXPIRE session 3600 FIELDS 1 user", "SAVE"] {
+        assert!(!node.call(command).is_error(), "{command}");
+    }
+    node.check_all(&["CACHE.INVALIDATE product", "DEL session", "HSET other age 7"], "1");
+    kill(node);
+    restart(home.folder()).check("KEYS *", r#"["other"]"#);
 }
