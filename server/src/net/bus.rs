@@ -95,13 +95,6 @@ pub struct BusOptions {
     pub keeps_data: bool,
 }
 
-impl BusOptions {
-    /// Whether the node is about to found a cluster by itself, whose users are therefore its own.
-    pub fn founds_alone(&self) -> bool {
-        self.recovered_log.is_none() && self.founder_position == Some((1, 1))
-    }
-}
-
 /// Why the node cannot take part in its cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum BusError {

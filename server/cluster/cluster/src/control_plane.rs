@@ -577,13 +577,14 @@ impl<D: Disk> ControlPlane<D> {
         if let Some(restored) = output.restore {
             self.restore(restored.index, &restored.state)?;
         }
-        let users = (!output.committed.is_empty()).then(|| self.topology.users().clone());
+        let before =
+            (!output.committed.is_empty()).then(|| (self.topology.users().clone(), self.topology.rules().clone()));
         for entry in output.committed {
             self.apply(entry)?;
         }
-        // A restarted node must not be without a password until it reaches the others. If the disk is full, the next entry
-        // brings the commit index.
-        if users.is_some_and(|users| users != *self.topology.users()) {
+        // A restarted node needs the users and rules before it reaches the others: it takes clients and loads its keys at once.
+        // If the disk is full, the next entry brings the commit index.
+        if before.is_some_and(|(users, rules)| users != *self.topology.users() || rules != *self.topology.rules()) {
             _ = self.consensus.save_commit(|durable| self.journal.save(durable));
         }
         for (ticket, outcome) in output.outcomes {

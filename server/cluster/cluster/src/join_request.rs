@@ -33,6 +33,8 @@ pub struct NodeProfile {
     pub origins: BTreeMap<u64, u64>,
     pub databases: Option<u32>,
     pub appendonly: Option<bool>,
+    /// Whether it has save points.
+    pub saves: Option<bool>,
     /// `appendfsync` as a rank: a higher one syncs sooner.
     pub sync_rank: Option<u8>,
 }
@@ -51,6 +53,8 @@ pub enum JoinMismatch {
     AppendOnly(&'static str),
     #[error("its appendfsync differs from the cluster's: give it the value that the other nodes have")]
     AppendSync,
+    #[error("it would lose its keys at a restart, unlike the other nodes: start it without --save \"\"")]
+    NoSnapshots,
     #[error(
         "it has a password, but the cluster needs none: set that of the cluster first, with CONFIG SET requirepass, or \
          start this node without one"
@@ -90,6 +94,10 @@ impl JoinRequest {
         {
             return Err(JoinMismatch::AppendSync);
         }
+        let has_aof = own.appendonly.or(cluster.appendonly) == Some(true);
+        if own.saves == Some(false) && cluster.saves == Some(true) && !has_aof {
+            return Err(JoinMismatch::NoSnapshots);
+        }
         Ok(())
     }
 
@@ -121,7 +129,12 @@ impl NodeProfile {
         to.list(self.origins.iter(), |to, (pattern, definition)| {
             to.number(*pattern).number(*definition);
         });
-        for setting in [self.databases.map(u64::from), self.appendonly.map(u64::from), self.sync_rank.map(u64::from)] {
+        for setting in [
+            self.databases.map(u64::from),
+            self.appendonly.map(u64::from),
+            self.saves.map(u64::from),
+            self.sync_rank.map(u64::from),
+        ] {
             to.flag(setting.is_some());
             if let Some(value) = setting {
                 to.number(value);
@@ -134,6 +147,7 @@ impl NodeProfile {
             origins: from.list(PATTERNS_MAX, |from| Ok((from.number()?, from.number()?)))?.into_iter().collect(),
             databases: if from.flag()? { Some(from.small()?) } else { None },
             appendonly: if from.flag()? { Some(from.flag()?) } else { None },
+            saves: if from.flag()? { Some(from.flag()?) } else { None },
             sync_rank: if from.flag()? { Some(from.byte()?) } else { None },
         })
     }
@@ -149,6 +163,7 @@ mod tests {
             origins: origins.iter().copied().collect(),
             databases: Some(databases),
             appendonly: Some(appendonly),
+            saves: Some(true),
             sync_rank: Some(sync_rank),
         }
     }

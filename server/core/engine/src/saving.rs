@@ -52,6 +52,8 @@ struct SaveState {
     running: Option<Instant>,
     /// Whether another one is to follow.
     is_scheduled: bool,
+    /// The change count when the node last received slots.
+    changes_at_import: u64,
     failed: Option<String>,
     /// When the last attempt started.
     tried: Option<Instant>,
@@ -146,6 +148,7 @@ impl SnapshotSaver {
         let state = SaveState {
             running: None,
             is_scheduled: false,
+            changes_at_import: 0,
             failed: None,
             tried: None,
             took: None,
@@ -203,6 +206,17 @@ impl SnapshotSaver {
     /// Schedules another snapshot after the current one.
     pub fn schedule(&self) {
         self.state.lock().is_scheduled = true;
+    }
+
+    /// Notes that the keys of a slot have arrived by this change count.
+    pub fn note_import(&self, changes: u64) {
+        self.state.lock().changes_at_import = changes;
+    }
+
+    /// Whether the snapshot lacks keys that have arrived with their slots.
+    pub fn lacks_imports(&self) -> bool {
+        let state = self.state.lock();
+        state.changes < state.changes_at_import
     }
 
     /// Marks the data up to this change count as saved, after it was loaded.

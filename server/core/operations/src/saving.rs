@@ -173,7 +173,7 @@ pub fn save_last(engine: &Engine) -> Result<(), SaveError> {
     save(engine).unwrap_or(Ok(()))
 }
 
-/// Starts a snapshot if the schedule or a save point asks for one. Called about once a second.
+/// Starts a snapshot if the schedule, a save point or a slot move asks for one. Called about once a second.
 pub fn save_if_due(engine: &Engine, now_ms: u64) {
     schedule::save_if_scheduled(engine, now_ms / 1000);
     let points = engine.settings.save();
@@ -190,6 +190,10 @@ pub fn save_if_due(engine: &Engine, now_ms: u64) {
     if let Some(point) = due {
         tracing::info!(changes = status.changes, seconds = point.seconds, "a snapshot is due");
         // If another snapshot was started first, that is enough.
+        let _ = save_in_background(engine);
+    } else if engine.saves.lacks_imports() && !engine.aof.is_on() && engine.cluster.view().topology.moves().is_empty() {
+        // The snapshot of their former owner no longer counts for them.
+        tracing::info!("a snapshot is due, for the keys of the slots that have arrived");
         let _ = save_in_background(engine);
     }
 }

@@ -45,6 +45,10 @@ pub fn install(engine: &Engine, view: ClusterView) {
             engine.store.set_importing(slot, view.slot_state(slot) == SlotState::Importing);
         }
     }
+    let has_arrived = |slot: u16| !before.is_in_own_shard(slot) && view.is_in_own_shard(slot);
+    if before.shard.is_some() && before.topology.moves().keys().any(|slot| has_arrived(slot.number())) {
+        engine.saves.note_import(engine.change_count());
+    }
     redirect_waiting_clients(engine, &view);
     notifications::announce_topology(engine, &before, &view);
     if before.topology.shards().len() == 1 && view.topology.shards().len() > 1 {
@@ -55,14 +59,16 @@ pub fn install(engine: &Engine, view: ClusterView) {
         rules::apply(engine);
     }
     let was_open = users::is_default_open(engine);
-    users::shared::apply(engine);
-    let was_registered = !before.is_outdated && before.topology.node(before.me).is_some();
+    let with_new_credentials = users::shared::apply(engine);
+    if before.is_outdated || before.topology.node(before.me).is_none() {
+        // The changes are older than this process's part in the cluster, so its clients have logged in by outdated passwords.
+        users::disconnect(engine, &with_new_credentials);
+    }
     let is_configured = |topology: &Topology| topology.is_user_configured(users::shared::DEFAULT);
     let is_by_configuration = !is_configured(&before.topology) && is_configured(&view.topology);
-    if (!was_registered || is_by_configuration) && was_open && !users::is_default_open(engine) {
-        // The password is older than this process's part in the cluster, or a node has started with it. Unlike after a
-        // command, the clients that are connected should have needed it.
-        users::disconnect_default(engine);
+    if is_by_configuration && was_open && !users::is_default_open(engine) {
+        // A node has started with a password. Unlike after a command, the clients that are connected should have needed it.
+        users::disconnect(engine, &[users::shared::DEFAULT.to_owned()]);
     }
     engine.announce(NodeEvent::TopologyInstalled { before: &before, view: &view });
     let left = |slot: u16| before.is_in_own_shard(slot) && !view.is_in_own_shard(slot);

@@ -203,10 +203,10 @@ pub fn is_default_open(engine: &Engine) -> bool {
     default.is_on && default.needs_no_password
 }
 
-/// Closes the connections of the user `default`.
-pub fn disconnect_default(engine: &Engine) {
-    let default = engine.users.default_user();
-    close_connections_of(engine, &UsersByName::from([(default.name.clone(), default)]), 0);
+/// Closes the connections of the users with these names.
+pub fn disconnect(engine: &Engine, names: &[String]) {
+    let users = names.iter().filter_map(|name| engine.users.get(name.as_bytes()));
+    close_connections_of(engine, &users.map(|user| (user.name.clone(), user)).collect(), 0);
 }
 
 /// The `user` lines that `CONFIG REWRITE` writes. Lines whose users have not changed stay as they are. The user

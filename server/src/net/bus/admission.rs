@@ -3,7 +3,7 @@
 //! A node sends a [request](larder_cluster::join_request) to a member, which passes it on to the leader only if the node fits.
 //! The new node takes no clients until its own entry of the log has arrived, and with it all users from before.
 
-use super::{Bus, MembershipState};
+use super::{Bus, BusOptions, MembershipState};
 use larder_cluster::bus::{ChangeOutcome, Message};
 use larder_cluster::control_plane::ControlRequest;
 use larder_cluster::id::Id;
@@ -43,7 +43,15 @@ fn profile(engine: &Engine, inherits: bool) -> NodeProfile {
         origins: engine.features.loader.as_ref().map(|loader| loader.definitions()).unwrap_or_default(),
         databases: is_final("databases").then_some(databases::selectable(settings) as u32),
         appendonly: is_final("appendonly").then_some(settings.appendonly()),
+        saves: is_final("save").then_some(!settings.save().is_empty()),
         sync_rank: is_final("appendfsync").then_some(sync_rank),
+    }
+}
+
+impl BusOptions {
+    /// Whether the node is about to found a cluster by itself, whose users are therefore its own.
+    pub fn founds_alone(&self) -> bool {
+        self.recovered_log.is_none() && self.founder_position == Some((1, 1))
     }
 }
 

@@ -292,6 +292,60 @@ fn a_node_inherits_persistence_and_databases_and_may_not_have_less() {
 }
 
 #[test]
+fn a_node_that_joins_saves_the_keys_that_it_receives() {
+    let _permit = side_by_side();
+    let mut cluster = Cluster::start(1, &[NO_REPLICAS, ("--save", "3600 1")]);
+    let mut client = cluster.client(0);
+    for number in 0..50 {
+        client.check(&format!("RPUSH queue{number} job"), "1");
+    }
+    let unsaved = cluster.add();
+    cluster.set(unsaved, "--save", "");
+    check_refused(&mut cluster, unsaved, "it would lose its keys at a restart");
+    cluster.kill(unsaved);
+
+    let new = cluster.add();
+    cluster.run(new);
+    cluster.wait_until("the new node has its share", |cluster| {
+        cluster.status().at(cluster.address(new).port()).is_some_and(|line| line.slot_count() == 8192)
+    });
+    cluster.wait_until("it has saved", |cluster| {
+        cluster.client(new).text("INFO persistence").contains("rdb_changes_since_last_save:0")
+    });
+    let received = cluster.client(new).int("DBSIZE");
+    assert!(received > 0);
+    cluster.kill(new);
+    cluster.run(new);
+    cluster.wait_until_healthy();
+    assert_eq!(cluster.client(new).int("DBSIZE"), received);
+}
+
+#[test]
+fn no_edit_or_restart_brings_back_a_replaced_password() {
+    let _permit = side_by_side();
+    let mut cluster = Cluster::start(3, &[NO_REPLICAS]);
+    restart_with(&mut cluster, 2, "--user", "app on >old ~app:* +@all");
+    log_in(&cluster, 0, "app old").check("ACL SETUSER app resetpass >new", "OK");
+    restart_with(&mut cluster, 2, "--user", "app on >old ~app:* ~more:* +@all");
+    cluster.wait_until("the edit applies", |cluster| cluster.client(0).text("ACL LIST").contains("~more:*"));
+    assert!(accepts(&cluster, 0, "app new") && !accepts(&cluster, 0, "app old"));
+
+    // A node that has missed a change takes the old password only until it reaches the others.
+    drop(log_in(&cluster, 2, "app new"));
+    cluster.kill(2);
+    cluster.wait_until("the password changes", |cluster| {
+        cluster.client(0).text("ACL SETUSER app resetpass >newest") == "OK"
+    });
+    cluster.kill(0);
+    cluster.kill(1);
+    cluster.run(2);
+    let mut outdated = log_in(&cluster, 2, "app new");
+    cluster.run(0);
+    cluster.run(1);
+    outdated.expect_closed();
+}
+
+#[test]
 fn the_published_secret_is_refused_beyond_loopback() {
     let _permit = side_by_side();
     let file = include_str!("../../../../cluster-configs/three/node-1.toml");

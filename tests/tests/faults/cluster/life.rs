@@ -1,9 +1,8 @@
 //! The life of a shipped cluster under an application: random joins, drains, stops and crashes.
 //!
 //! Nothing wrong is served: no read of a cached key returns a value or an absence that an acknowledged change has replaced.
-//! And nothing right
-//! is lost: a planned event causes no error, and as few needless loads as the quiet time before the first event, which is
-//! none. After a kill, the keys that a node had listed or saved are hits.
+//! And nothing right is lost: a planned event causes no error, and as few needless loads as the quiet time before the first
+//! event, which is none. After a kill, the keys that a node had listed or saved are hits.
 
 mod application;
 

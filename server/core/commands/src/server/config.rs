@@ -141,7 +141,7 @@ fn set(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
             words.as_chunks::<2>().0.iter().find(|pair| pair[0].eq_ignore_ascii_case(b"requirepass"))
     {
         if words.len() == 2 {
-            if let Some(wait) = crate::acl::set_cluster_password(cx, password)? {
+            if let Some(wait) = acl::set_cluster_password(cx, password)? {
                 return Ok(Done::Wait(wait));
             }
         } else if password != cx.engine.settings.requirepass().as_bytes() {

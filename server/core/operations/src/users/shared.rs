@@ -78,9 +78,17 @@ pub fn edits(engine: &Engine, topology: &Topology, recorded: Option<&UserRules>,
     let mut edits = UserRules::new();
     for (name, rules) in configured {
         let present = topology.users().get(name);
-        if recorded.map_or(present.is_none(), |recorded| recorded.get(name) != Some(rules)) {
-            edits.insert(name.clone(), resolve(engine, present, rules));
+        if recorded.map_or(present.is_some(), |recorded| recorded.get(name) == Some(rules)) {
+            continue;
         }
+        let earlier = recorded.and_then(|recorded| recorded.get(name));
+        let edited = match (earlier, present) {
+            (Some(earlier), Some(present)) if split_credentials(earlier).0 == split_credentials(rules).0 => {
+                with_credentials_of(present, rules)
+            }
+            _ => resolve(engine, present, rules),
+        };
+        edits.insert(name.clone(), edited);
     }
     for name in recorded.into_iter().flat_map(UserRules::keys) {
         if name != DEFAULT && !configured.contains_key(name) {
@@ -88,6 +96,19 @@ pub fn edits(engine: &Engine, topology: &Topology, recorded: Option<&UserRules>,
         }
     }
     edits
+}
+
+/// The rules of a user that decide on logins, and its other rules.
+fn split_credentials(rules: &str) -> (Vec<&str>, Vec<&str>) {
+    rules.split(' ').partition(|word| matches!(*word, "on" | "off" | "nopass") || word.starts_with('#'))
+}
+
+/// The rules of a user after an edit of its permissions alone. That brings back no password or user that a command has removed.
+fn with_credentials_of(present: &str, edited: &str) -> String {
+    if present.is_empty() {
+        return String::new();
+    }
+    [split_credentials(present).0, split_credentials(edited).1].concat().join(" ")
 }
 
 /// The edits of this node's configuration.
@@ -173,13 +194,16 @@ pub fn applied(engine: &Engine) -> UserRules {
 }
 
 /// Applies the users of the topology and this node's edits. The caller holds the barrier.
-pub fn apply(engine: &Engine) {
+///
+/// Returns the names of those that now refuse a login which they accepted before.
+pub fn apply(engine: &Engine) -> Vec<String> {
     let view = engine.cluster.view();
     let mut after = view.topology.users().clone();
     after.extend(own_edits(engine, &view.topology));
     let before = std::mem::replace(&mut engine.users.shared.lock().applied, after.clone());
     let mut changed = Vec::new();
     let mut deleted = Vec::new();
+    let mut restricted = Vec::new();
     for (name, rules) in after.iter().filter(|(name, rules)| before.get(*name) != Some(rules)) {
         engine.users.keep_previous(name.as_bytes(), engine.clock.steady_ms());
         if rules.is_empty() {
@@ -193,9 +217,19 @@ pub fn apply(engine: &Engine) {
             );
             User::new(name.as_bytes(), &engine.users.commands, false)
         });
-        changed.extend(user.map(Arc::new));
+        let Ok(user) = user else { continue };
+        if engine.users.get(name.as_bytes()).is_some_and(|old| refuses_more_logins(&user, &old)) {
+            restricted.push(name.clone());
+        }
+        changed.push(Arc::new(user));
     }
     if !changed.is_empty() || !deleted.is_empty() {
         update(engine, &changed, &deleted, 0);
     }
+    restricted
+}
+
+fn refuses_more_logins(new: &User, old: &User) -> bool {
+    let lacks_password = old.needs_no_password || old.passwords.iter().any(|hash| !new.passwords.contains(hash));
+    old.is_on && (!new.is_on || !new.needs_no_password && lacks_password)
 }

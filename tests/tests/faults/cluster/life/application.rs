@@ -322,6 +322,9 @@ impl<'a> Worker<'a> {
             let mut connection = Connection::open_with(address, options())?;
             if !self.follows_redirections {
                 let setting = connection.call(&["CONFIG", "GET", "forward-port"])?;
+                if render(&setting).starts_with("LOADING the node has not joined") {
+                    return Err(std::io::Error::other(render(&setting)).into());
+                }
                 let port = setting.as_slice().and_then(|pair| render(&pair[1]).trim_matches('"').parse().ok());
                 connection = Connection::open_with(SocketAddr::new(address.ip(), port.unwrap()), options())?;
             }
