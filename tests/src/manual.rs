@@ -146,7 +146,11 @@ fn wait_for_node(command: &str) -> Option<String> {
     }
     let flags = command.strip_prefix("larder ")?.strip_suffix('&')?;
     let port = flags.split(' ').skip_while(|word| *word != "--port").nth(1).unwrap_or("6379");
-    Some(format!("until (: <>/dev/tcp/127.0.0.1/{port}) 2>/dev/null; do sleep 0.05; done\n"))
+    // A node that waits for its cluster leaves the connection queued.
+    Some(format!(
+        "until (: <>/dev/tcp/127.0.0.1/{port}) 2>/dev/null; do sleep 0.05; done\n\
+         while timeout 1 redis-cli -p {port} ping 2>&1 | grep -q 'LOADING Redis'; do sleep 0.05; done\n"
+    ))
 }
 
 fn lines_match(expected: &[String], seen: &[&str]) -> bool {
