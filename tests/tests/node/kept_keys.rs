@@ -145,13 +145,14 @@ fn the_script_of_a_tenant_evicts_only_keys_of_that_tenant() {
     for (prefix, len) in [("acme:", 1000), ("acme:", 20_000), ("acme:{one}", 1000)] {
         let mut node = Node::start_with(&FLAGS);
         node.check("CACHE.RULE SET acme: max-memory 500kb", "OK");
-        assert_eq!(write(&mut node, "SET other:# VALUE", 0..4000, 1000), 0);
+        assert_eq!(write(&mut node, &format!("SET {prefix}old# VALUE"), 0..500, 1000), 0);
+        assert_eq!(write(&mut node, "SET other:# VALUE", 0..6000, 1000), 0);
         let count = 2 * LIMIT / len;
         let script = format!("for i = 1, {count} do redis.call('SET', '{prefix}' .. i, string.rep('x', {len})) end");
         assert_eq!(node.call_words(&["EVAL", &script, "0"]), Reply::Null);
-        wait_until("the tenant is within its limit", || node.int("DBSIZE") <= 4500);
+        wait_until("the tenant is within its limit", || node.int("DBSIZE") <= 6500);
         node.check("SET last value", "OK");
-        assert_eq!(node.call("KEYS other:*").as_slice().map(<[Reply]>::len), Some(4000), "{prefix}, {len}");
+        assert_eq!(node.call("KEYS other:*").as_slice().map(<[Reply]>::len), Some(6000), "{prefix}, {len}");
     }
 }
 
@@ -189,4 +190,14 @@ fn a_longer_rule_does_not_cancel_evict_off() {
         flood(&mut node, "page");
         assert_eq!(node.call("KEYS lock:*").as_slice().map(<[Reply]>::len), Some(100), "{rules:?}");
     }
+}
+
+#[test]
+fn a_growing_queue_evicts_little_more_than_it_needs() {
+    let mut node = Node::start_with(&FLAGS);
+    flood(&mut node, "page");
+    let pages = node.int("DBSIZE");
+    assert_eq!(write(&mut node, "RPUSH queue VALUE", 0..100, 1000), 0);
+    node.check("SET last value", "OK");
+    node.check_range("DBSIZE", pages - 500..=pages);
 }

@@ -169,6 +169,11 @@ impl MemoryLimit {
         }
     }
 
+    /// Counts the overdraft of a [tenant](super::tenants). Unlike other growth, it holds no memory back from the other keys.
+    pub fn add_overdraft(&self, bytes: i64) {
+        self.used.fetch_add(bytes, Relaxed);
+    }
+
     pub fn add_reserved(&self, bytes: i64) {
         if bytes != 0 {
             self.reserved.fetch_add(bytes, Relaxed);
@@ -469,15 +474,28 @@ impl Store {
     ///
     /// Returns `false` if nothing could be evicted although the limit is exceeded.
     pub fn evict_excess(&self, context: AccessContext, keys_max: usize) -> bool {
-        for evicted in 0..keys_max {
+        let request = EvictionRequest::new(context, RoomFor::Growth);
+        let mut evicted = 0;
+        while evicted < keys_max {
             if self.memory_limit.excess(0) == 0 {
                 store_if_changed!(self.memory_limit.excess_min, 0);
                 return true;
             }
             let number = self.lowest_age_stripe(self.memory_limit.filled.random());
             let mut held = LockedStripes::one(self.cells(), number);
-            if !self.evict_one(&mut held, number, EvictionRequest::new(context, RoomFor::Growth)) {
+            let bytes_before = held.stripe(number).data_bytes();
+            if !self.evict_one(&mut held, number, request) {
                 return evicted > 0;
+            }
+            evicted += 1;
+            // Holes make no room until one stripe has enough for a segment. Spread over all, they would cost many more keys.
+            while context.eviction.family() == PolicyFamily::Larder
+                && evicted < keys_max
+                && held.stripe(number).data_bytes() >= bytes_before
+                && self.memory_limit.excess(0) > 0
+                && self.evict_from(held.stripe_mut(number), number, request)
+            {
+                evicted += 1;
             }
         }
         true

@@ -718,9 +718,16 @@ impl Store {
         if now != stripe.accounted_bytes {
             let growth = now - stripe.accounted_bytes;
             stripe.accounted_bytes = now;
-            stripe.tenant_shares.note_growth(growth);
-            self.update_reserve(stripe);
-            self.memory_limit.add_used(growth);
+            let reserve = stripe.reserved_bytes() as i64;
+            let shares = &mut stripe.tenant_shares;
+            let reserve_before = stripe.accounted_reserve + shares.overdraft_bytes;
+            shares.note_growth(growth + reserve - reserve_before);
+            if shares.is_overdrawing {
+                self.memory_limit.add_overdraft(growth);
+            } else {
+                self.memory_limit.add_used(growth);
+            }
+            self.set_reserve(stripe, reserve);
         }
         if stripe.compression.unreported_bytes > 0 {
             let bytes = std::mem::take(&mut stripe.compression.unreported_bytes);
@@ -734,9 +741,10 @@ impl Store {
         }
     }
 
-    /// Updates what counts towards the limit for a stripe, apart from the bytes that it uses.
-    pub(super) fn update_reserve(&self, stripe: &mut Stripe) {
-        let reserve = stripe.reserved_bytes() as i64 - stripe.tenant_shares.overdraft_bytes;
+    /// Sets the bytes that count towards the limit for a stripe beside those that it uses, and subtracts its overdraft.
+    #[inline]
+    pub(super) fn set_reserve(&self, stripe: &mut Stripe, bytes: i64) {
+        let reserve = bytes - stripe.tenant_shares.overdraft_bytes;
         self.memory_limit.add_reserved(reserve - stripe.accounted_reserve);
         stripe.accounted_reserve = reserve;
     }

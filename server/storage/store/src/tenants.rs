@@ -9,6 +9,7 @@
 
 use super::hash::STRIPES;
 use super::lock::LockedStripes;
+use super::pages::SEGMENT_BYTES;
 use super::pinned_keys::PinOwner;
 use super::policy::lfu::random;
 use super::retention::Retention;
@@ -28,6 +29,10 @@ const OTHERS: usize = 3;
 
 /// The most evictions in one call, which bounds the caller's delay. The rest follows later.
 const EVICTIONS_MAX: usize = 1024;
+
+/// The overdraft that a stripe keeps until it shrinks. Memory is returned in whole segments, so some holes always remain, and
+/// making up for them would evict the keys of others.
+const LASTING_OVERDRAFT_MAX: i64 = 2 * SEGMENT_BYTES as i64;
 
 /// The number of tenants in a page of [`Tenants`].
 const PAGE_TENANTS: usize = 128;
@@ -270,7 +275,7 @@ impl Store {
             for number in self.stripes() {
                 self.with_stripe(number, |stripe| {
                     stripe.set_tenants(number, tenants.clone());
-                    self.update_reserve(stripe);
+                    self.set_reserve(stripe, stripe.reserved_bytes() as i64);
                 });
             }
             return;
@@ -321,8 +326,11 @@ impl Store {
         if has_pins && held.stripe(own).tenant_shares.is_deferred {
             return true;
         }
-        // The write that has exceeded the quota belongs to the overdraft.
-        self.update_accounting(held.stripe_mut(own));
+        if has_pins {
+            // The write that has exceeded the quota belongs to the overdraft.
+            held.stripe_mut(own).tenant_shares.is_overdrawing = true;
+            self.update_accounting(held.stripe_mut(own));
+        }
         let Some((tenants, over)) = held.stripe_mut(own).take_over_quota() else { return false };
         let mut left = if context.is_authoritative() { EVICTIONS_MAX } else { 0 };
         for number in over {
@@ -336,18 +344,22 @@ impl Store {
         }
         let stripe = held.stripe_mut(own);
         stripe.tenant_shares.is_deferred = has_pins;
-        if !stripe.tenant_shares.is_over() && stripe.tenant_shares.overdraft_bytes > 0 {
+        if !stripe.tenant_shares.is_over() && stripe.tenant_shares.is_overdrawing {
             self.end_overdraft(stripe);
         }
         stripe.tenant_shares.is_over()
     }
 
-    /// Returns the memory that the evicted keys of a tenant have left in a stripe, and lets the rest count again.
+    /// Returns the memory that the evicted keys of a tenant have left in a stripe.
     fn end_overdraft(&self, stripe: &mut Stripe) {
-        while stripe.arena.is_sparse() && stripe.release_segment() {}
         self.update_accounting(stripe);
-        stripe.tenant_shares.overdraft_bytes = 0;
-        self.update_reserve(stripe);
+        while stripe.tenant_shares.overdraft_bytes > 0 && stripe.release_segment() {
+            self.update_accounting(stripe);
+        }
+        let shares = &mut stripe.tenant_shares;
+        shares.is_overdrawing = false;
+        shares.overdraft_bytes = shares.overdraft_bytes.min(LASTING_OVERDRAFT_MAX);
+        self.set_reserve(stripe, stripe.reserved_bytes() as i64);
     }
 
     /// Evicts one key of a tenant: the least valuable of samples from the locked stripe and a few others.

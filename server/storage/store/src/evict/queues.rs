@@ -243,7 +243,8 @@ impl Queues {
             self.last_worth = (value - front.age) as f32;
             let chance = self.chance_of(&seen, front.age);
             if seen.uses_with_hits() <= 1 {
-                self.unread_worth += (self.last_worth - self.unread_worth) / 8.0;
+                let part = if self.unread_worth == 0.0 { 1.0 } else { 8.0 };
+                self.unread_worth += (self.last_worth - self.unread_worth) / part;
             }
             return Some(EvictionCandidate { value, entry: front.entry, position, record: seen, chance });
         }
@@ -251,14 +252,14 @@ impl Queues {
 
     /// See [`EvictionCandidate::chance`]. The record is the last candidate, and was queued at the age `since`.
     fn chance_of(&self, record: &QueuedRecord, since: f64) -> Option<SecondChance> {
+        // It has only just been queued, and the age would leap to its value.
+        let is_cut_short = record.uses > 1 && self.age - since < f64::from(self.last_worth) / 4.0;
         if self.last_worth >= self.unread_worth {
-            // The stripe has so few other records that its age would leap to this value.
-            let is_alone = self.age - since < f64::from(self.last_worth) / 4.0;
-            (record.uses > 1 && is_alone).then_some(SecondChance::Long)
+            is_cut_short.then_some(SecondChance::Long)
         } else if record.uses >= BUSY_USES_MIN {
             Some(SecondChance::Long)
         } else {
-            (self.last_worth * LARGE_PART < self.unread_worth).then_some(SecondChance::Short)
+            (is_cut_short || self.last_worth * LARGE_PART < self.unread_worth).then_some(SecondChance::Short)
         }
     }
 

@@ -29,7 +29,9 @@ pub(crate) struct TenantShares {
     over: Vec<u32>,
     /// Whether those tenants are waiting for the end of a transaction or script that has pinned their keys.
     pub is_deferred: bool,
-    /// The bytes by which the stripe has grown while a tenant was over its quota.
+    /// Whether such a run has written here since those tenants were last within their quotas.
+    pub is_overdrawing: bool,
+    /// The bytes by which the stripe has grown meanwhile, and has not shrunk again.
     pub overdraft_bytes: i64,
     /// The size of all member sets.
     member_bytes: usize,
@@ -78,7 +80,7 @@ impl TenantShares {
     /// Follows a change of the stripe's size in the overdraft.
     #[inline]
     pub(crate) fn note_growth(&mut self, bytes: i64) {
-        if self.is_over() || bytes < 0 {
+        if self.is_overdrawing || bytes < 0 {
             self.overdraft_bytes = (self.overdraft_bytes + bytes).max(0);
         }
     }
@@ -289,6 +291,7 @@ impl Stripe {
         let Some(tenant) = tenants.find(key) else { return false };
         let Some(quota) = &tenants.get(tenant).quota else { return false };
         if quota.is_over() {
+            self.tenant_shares.is_overdrawing = true;
             self.mark_over_quota(tenant);
         }
         true
