@@ -122,10 +122,15 @@ const ADD: Command = Command {
 fn add(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let key = args.key()?;
     let item = ItemHashes::of(args.word()?);
+    let is_recorded = cx.session.is_primary();
     let mut filter = open(cx, key, &BloomOptions::default())?;
     let is_new = !filter.contains(item);
-    if is_new {
-        filter.add(item)?;
+    if is_new && let Err(error) = filter.add(item) {
+        filter.unchanged();
+        // Append-only files of earlier versions have the commands that a full filter has refused.
+        if !is_recorded {
+            return Err(error.into());
+        }
     }
     drop(filter);
     cx.reply.bool(is_new);

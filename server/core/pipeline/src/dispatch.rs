@@ -228,7 +228,8 @@ impl Batch {
         let range = held.unwrap_or_else(|| self.requests.last());
         let mut own = PrefetchProgress::starting_at(range.places().start);
         let prefetched = if held.is_some() { &mut self.prefetched } else { &mut own };
-        let (requests, runs, context) = (&self.requests, self.requests.of(range), context_of(engine, session));
+        let (requests, runs) = (&self.requests, self.requests.of(range));
+        let mut context = context_of(engine, session, engine.clock.now_ms());
         let mut window = prefetch_keys(engine, session.db, requests, range, prefetched);
         let output_max = reply.size() + OUTPUT_PAUSE;
         let mut timer = CommandTimer::new();
@@ -267,7 +268,12 @@ impl Batch {
                 let (done, has_passed_gates) = call.run_in_batch(run, &gates, session, reply, pass, &mut timer);
                 if has_passed_gates {
                     session.follow_users(engine);
-                    let may_have_moved = gates.slot_access.is_some() && run.info.is_some_and(releases_gate);
+                    let has_released_gate = run.info.is_some_and(releases_gate);
+                    if has_released_gate {
+                        // The node may have another role or eviction policy now.
+                        context = context_of(engine, session, context.now_ms);
+                    }
+                    let may_have_moved = gates.slot_access.is_some() && has_released_gate;
                     let known =
                         if may_have_moved { slot_access(&mut self.seen, engine, session) } else { gates.slot_access };
                     gates = GateState::new(known, engine, session, pass);
@@ -298,8 +304,8 @@ impl BatchEnd {
 
 /// How the commands of a connection access the store.
 #[inline]
-fn context_of(engine: &Engine, session: &Session) -> AccessContext {
-    let context = AccessContext { client_id: session.client.id, ..engine.store.context(engine.clock.now_ms()) };
+fn context_of(engine: &Engine, session: &Session, now_ms: u64) -> AccessContext {
+    let context = AccessContext { client_id: session.client.id, ..engine.store.context(now_ms) };
     match session.kind {
         SessionKind::Primary => AccessContext { expiry_mode: ExpiryMode::PrimaryStream, ..context },
         SessionKind::SlotImport => AccessContext { expiry_mode: ExpiryMode::SlotImport, ..context },

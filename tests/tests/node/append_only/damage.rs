@@ -268,3 +268,32 @@ fn a_key_that_replaces_a_hash_with_only_expired_fields_is_replayed() {
     restart(home.folder(), &mut node, &ALWAYS);
     node.check("BF.EXISTS k item", "1");
 }
+
+#[test]
+fn a_refused_addition_to_a_full_filter_stops_no_start() {
+    let commands = ["BF.RESERVE b 0.0001 1 NONSCALING", "BF.ADD b x", "BF.ADD b y"];
+    let home = Launch::new();
+    let mut node = start_in(home.folder(), &ALWAYS);
+    node.check(commands[0], "OK");
+    node.check(commands[1], "1");
+    let offset = node.info("aof_current_size");
+    node.check_matches(commands[2], "ERR *full*");
+    assert_eq!(node.info("aof_current_size"), offset);
+    // Earlier versions have recorded it.
+    let place = with_files(b"", &recorded(&commands));
+    start_in(place.folder(), &ALWAYS).check("BF.EXISTS b x", "1");
+}
+
+#[test]
+fn a_write_that_follows_a_promotion_in_its_pipeline_is_replayed() {
+    let home = Launch::new();
+    let mut node = start_in(home.folder(), &ALWAYS);
+    node.check_all(&["DEBUG SET-ACTIVE-EXPIRE 0", "SET k v PX 1"], "OK");
+    node.check(&format!("REPLICAOF 127.0.0.1 {}", larder_tests::free_address().port()), "OK");
+    wait_until("the key has expired", || node.int("EXISTS k") == 0);
+    node.send_raw("REPLICAOF NO ONE\r\nRPUSH k job\r\n");
+    node.expect("OK");
+    node.expect("1");
+    restart(home.folder(), &mut node, &ALWAYS);
+    node.check("LLEN k", "1");
+}
