@@ -191,8 +191,12 @@ pub fn save_if_due(engine: &Engine, now_ms: u64) {
         tracing::info!(changes = status.changes, seconds = point.seconds, "a snapshot is due");
         // If another snapshot was started first, that is enough.
         let _ = save_in_background(engine);
-    } else if engine.saves.lacks_imports() && !engine.aof.is_on() && engine.cluster.view().topology.moves().is_empty() {
-        // The snapshot of their former owner no longer counts for them.
+    } else if engine.saves.lacks_imports() && !engine.aof.is_on() {
+        // The snapshot of their former owner no longer counts for them. While more arrive, saving takes a tenth of the time.
+        let has_rested = tried.zip(status.took).is_none_or(|(tried, took)| tried.elapsed() > 10 * took);
+        if !has_rested && !engine.cluster.view().topology.moves().is_empty() {
+            return;
+        }
         tracing::info!("a snapshot is due, for the keys of the slots that have arrived");
         let _ = save_in_background(engine);
     }
