@@ -328,8 +328,8 @@ const NO_FILE: ErrorReply = ErrorReply::text(
 fn load(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
     let path = users::file_path(cx.engine).ok_or(NO_FILE)?;
     users::reload(cx.engine, path).map_err(|error| ErrorReply::owned(format!("ERR {error}")))?;
-    let change = users::shared::pending_change(cx.engine);
-    if let Some(wait) = set_users(cx, change.is_none(), || Ok(Vec::from_iter(change)))? {
+    let changes = users::shared::changes_of_reload(cx.engine);
+    if let Some(wait) = set_users(cx, changes.is_empty(), || Ok(changes))? {
         return Ok(Done::Wait(wait));
     }
     cx.reply.ok();

@@ -96,8 +96,7 @@ pub fn file_path(engine: &Engine) -> Option<&Path> {
     engine.users.file.get().map(|path| &**path)
 }
 
-/// Reads the `aclfile` again, for `ACL LOAD`. In a cluster, only the users that were edited change, and the caller submits
-/// [`shared::pending_change`].
+/// Reads the `aclfile` again, for `ACL LOAD`. In a cluster, the caller then submits [`shared::changes_of_reload`].
 ///
 /// # Errors
 ///

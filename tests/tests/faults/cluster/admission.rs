@@ -220,6 +220,15 @@ fn an_aclfile_applies_to_all_nodes_and_a_saved_one_undoes_nothing() {
     log_in(&cluster, new, "a two");
     assert!(!accepts(&cluster, new, "a one") && !accepts(&cluster, new, "b one"));
 
+    admin.check_all(
+        &["ACL SETUSER a off", "ACL SETUSER saved on >one", "ACL SAVE", "ACL SETUSER unsaved on >one"],
+        "OK",
+    );
+    fs::write(&file, "user a on >two +@all\n").unwrap();
+    admin.check("ACL LOAD", "OK");
+    log_in(&cluster, new, "a two");
+    cluster.wait_until("both are deleted", |cluster| !cluster.client(new).text("ACL USERS").contains("saved"));
+
     admin.check_all(&["ACL SETUSER c on >one", "ACL SAVE", "ACL LOAD"], "OK");
     admin.check("ACL DELUSER c", "1");
     cluster.kill(0);

@@ -167,6 +167,27 @@ pub fn pending_change(engine: &Engine) -> Option<TopologyChange> {
     Some(TopologyChange::ConfigureUsers { node: view.me, configured, edits: own_edits(engine, &view.topology) })
 }
 
+/// The changes that give the cluster exactly the users of this node's `aclfile`, as `ACL LOAD` does in Redis. A file without
+/// `default` leaves that user alone, so that it never opens the cluster. Empty outside a cluster.
+pub fn changes_of_reload(engine: &Engine) -> Vec<TopologyChange> {
+    if !engine.cluster.is_on() {
+        return Vec::new();
+    }
+    let view = engine.cluster.view();
+    let present = view.topology.users();
+    let mut wanted = listed(engine);
+    for name in present.keys().filter(|name| *name != DEFAULT) {
+        wanted.entry(name.clone()).or_default();
+    }
+    let mut changes = Vec::from_iter(pending_change(engine));
+    for (name, rules) in wanted {
+        if present.get(&name) != Some(&rules) {
+            changes.push(TopologyChange::SetUser { name, rules });
+        }
+    }
+    changes
+}
+
 /// Logs where the users of the cluster differ from this node's configuration.
 pub fn report_differences(engine: &Engine) {
     let view = engine.cluster.view();
