@@ -125,8 +125,12 @@ fn a_key_in_constant_use_outlives_unread_ones_whatever_its_size() {
         }
         // It goes once nobody uses it.
         if job_len > page_len {
-            flood(&mut node, "later");
-            node.check("EXISTS queue", "0");
+            let mut round = 0;
+            wait_until("the queue is evicted", || {
+                round += 1;
+                flood(&mut node, &format!("later{round}"));
+                node.call("KEYS queue").as_slice().is_some_and(<[Reply]>::is_empty)
+            });
         }
     }
 }

@@ -291,7 +291,7 @@ fn a_write_that_follows_a_promotion_in_its_pipeline_is_replayed() {
     node.check_all(&["DEBUG SET-ACTIVE-EXPIRE 0", "SET k v PX 1"], "OK");
     node.check(&format!("REPLICAOF 127.0.0.1 {}", larder_tests::free_address().port()), "OK");
     wait_until("the key has expired", || node.int("EXISTS k") == 0);
-    node.send_raw("REPLICAOF NO ONE\r\nRPUSH k job\r\n");
+    node.send_raw(recorded(&["REPLICAOF NO ONE", "RPUSH k job"]));
     node.expect("OK");
     node.expect("1");
     restart(home.folder(), &mut node, &ALWAYS);
