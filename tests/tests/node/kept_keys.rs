@@ -173,10 +173,13 @@ fn small_keys_in_use_outlive_large_unread_ones() {
 }
 
 #[test]
-fn a_large_value_that_is_read_from_its_start_stays_on_a_full_node() {
+fn a_large_value_that_has_been_read_once_stays_on_a_full_node() {
     let mut node = Node::start_with(&FLAGS);
     flood(&mut node, "before");
+    node.check("MULTI", "OK");
     assert_eq!(write(&mut node, "SET report VALUE", 0..1, LIMIT / 4), 0);
+    node.check("GETRANGE report 0 0", "QUEUED");
+    assert!(!node.call("EXEC").is_error());
     for round in 0..100 {
         assert_eq!(write(&mut node, "SET page:# VALUE", round * 50..(round + 1) * 50, 1000), 0);
         node.check("GETRANGE report 0 0", "v");

@@ -483,14 +483,18 @@ impl Store {
             }
             let number = self.lowest_age_stripe(self.memory_limit.filled.random());
             let mut held = LockedStripes::one(self.cells(), number);
+            let queues = &held.stripe(number).queues;
+            let age_max = queues.age() + queues.unread_worth() / 2.0;
             let bytes_before = held.stripe(number).data_bytes();
             if !self.evict_one(&mut held, number, request) {
                 return evicted > 0;
             }
             evicted += 1;
             // Holes make no room until one stripe has enough for a segment. Spread over all, they would cost many more keys.
+            // So this stripe goes on, as long as its records are cheap.
             while context.eviction.family() == PolicyFamily::Larder
                 && evicted < keys_max
+                && held.stripe(number).queues.age() < age_max
                 && held.stripe(number).data_bytes() >= bytes_before
                 && self.memory_limit.excess(0) > 0
                 && self.evict_from(held.stripe_mut(number), number, request)
@@ -675,8 +679,13 @@ impl Store {
             self.evict_sample(stripe, number, found);
             return true;
         }
-        let pass =
-            EvictionPass { first: memory_limit.single_use_weight(), turnovers: memory_limit.turnovers(), chances };
+        let age_max = f64::from_bits(memory_limit.age.load(Relaxed));
+        let pass = EvictionPass {
+            first: memory_limit.single_use_weight(),
+            turnovers: memory_limit.turnovers(),
+            age_max,
+            chances,
+        };
         let counted_bytes = |stripe: &Stripe| match room_for {
             RoomFor::Record => stripe.live_bytes(),
             RoomFor::Growth => stripe.data_bytes(),
@@ -687,7 +696,7 @@ impl Store {
             memory_limit.report_evictions(stripe, before.saturating_sub(counted_bytes(stripe)));
         } else {
             // If only second chances are left, the stripe is asked again when the other stripes are as old.
-            stripe.queues.catch_up(f64::from_bits(memory_limit.age.load(Relaxed)));
+            stripe.queues.catch_up(age_max);
         }
         let age = if stripe.queues.has_candidates() { stripe.queues.age() } else { f64::INFINITY };
         self.memory_limit.set_age(number, age);

@@ -164,6 +164,8 @@ pub struct EvictionPass {
     pub first: f32,
     /// How many times the node has evicted its limit. It never decreases.
     pub turnovers: f64,
+    /// The highest [age](queues::Queues::age) of any stripe.
+    pub age_max: f64,
     pub chances: SecondChances,
 }
 

@@ -33,8 +33,10 @@ pub(super) const SMALLEST_BITS: u32 = 6;
 /// The queue for [`super::PARKED_SIZE`].
 pub(super) const PARKED: u8 = CLASSES as u8 * LEVELS;
 
-/// A record that is worth less than this part of an unread one, as 1/n, counts as large.
+/// An unread record stays for about a turnover. So a record that is worth less than this part of it, as 1/n, would be evicted
+/// sooner than a short second chance ends, and a busy one that is worth less than the next part not much later than a long one.
 const LARGE_PART: f32 = 32.0;
+const BUSY_PART: f32 = 4.0;
 
 /// The uses from which a record gets a long second chance however large it is. With fewer, the hit ratio would fall.
 const BUSY_USES_MIN: u8 = 9;
@@ -55,7 +57,7 @@ const _: () = assert!((SecondChance::Long.queue() as usize) < QUEUES_MAX);
 /// of ages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SecondChance {
-    /// Lets a large record show that it is in use.
+    /// Lets a large record with few uses show that it is busy.
     Short,
     /// Keeps a record that has shown that.
     Long,
@@ -120,7 +122,8 @@ pub struct EvictionCandidate {
     pub position: QueuePosition,
     /// The record as `look` returned it.
     pub record: QueuedRecord,
-    /// What it deserves if it comes up sooner than records that nobody reads. `None` also after a second chance.
+    /// What it gets if it is in use, and comes up sooner than records that nobody reads. Only [`Queues::pop_candidate`] sets it,
+    /// and not after a second chance.
     pub chance: Option<SecondChance>,
 }
 
@@ -208,7 +211,13 @@ impl Queues {
                 }
             }
         }
-        self.pop_lowest(pass.first, look)
+        let lowest = self.pop_lowest(pass.first, look)?;
+        let chance = self.chance_of(&lowest, pass.age_max);
+        if lowest.record.uses_with_hits() <= 1 {
+            let part = if self.unread_worth == 0.0 { 1.0 } else { 8.0 };
+            self.unread_worth += (self.last_worth - self.unread_worth) / part;
+        }
+        Some(EvictionCandidate { chance, ..lowest })
     }
 
     /// Removes the least valuable record from its queue. `None` if all records are parked or have a second chance.
@@ -241,25 +250,27 @@ impl Queues {
             }
             self.drop_front(row, true);
             self.last_worth = (value - front.age) as f32;
-            let chance = self.chance_of(&seen, front.age);
-            if seen.uses_with_hits() <= 1 {
-                let part = if self.unread_worth == 0.0 { 1.0 } else { 8.0 };
-                self.unread_worth += (self.last_worth - self.unread_worth) / part;
-            }
-            return Some(EvictionCandidate { value, entry: front.entry, position, record: seen, chance });
+            return Some(EvictionCandidate { value, entry: front.entry, position, record: seen, chance: None });
         }
     }
 
-    /// See [`EvictionCandidate::chance`]. The record is the last candidate, and was queued at the age `since`.
-    fn chance_of(&self, record: &QueuedRecord, since: f64) -> Option<SecondChance> {
-        // It has only just been queued, and the age would leap to its value.
-        let is_cut_short = record.uses > 1 && self.age - since < f64::from(self.last_worth) / 4.0;
-        if self.last_worth >= self.unread_worth {
-            is_cut_short.then_some(SecondChance::Long)
-        } else if record.uses >= BUSY_USES_MIN {
-            Some(SecondChance::Long)
+    /// See [`EvictionCandidate::chance`], for the last candidate. `age_max` is that of the node's oldest stripe.
+    fn chance_of(&self, candidate: &EvictionCandidate, age_max: f64) -> Option<SecondChance> {
+        let (uses, worth) = (candidate.record.uses, self.last_worth);
+        // Whether evicting it would make an age leap by most of its worth.
+        let is_ahead_of = |age: f64| candidate.value - age > f64::from(worth) * 0.75;
+        if uses <= 1 {
+            None
+        } else if self.unread_worth == 0.0 {
+            // It has come up before any unread record of its stripe.
+            is_ahead_of(self.age).then_some(SecondChance::Long)
+        } else if worth >= self.unread_worth {
+            // It is only the cheapest because its stripe has few other records.
+            is_ahead_of(age_max).then_some(SecondChance::Long)
+        } else if uses >= BUSY_USES_MIN {
+            (worth * BUSY_PART < self.unread_worth || is_ahead_of(self.age)).then_some(SecondChance::Long)
         } else {
-            (is_cut_short || self.last_worth * LARGE_PART < self.unread_worth).then_some(SecondChance::Short)
+            (worth * LARGE_PART < self.unread_worth).then_some(SecondChance::Short)
         }
     }
 
@@ -296,6 +307,11 @@ impl Queues {
     /// f32 differences to an f64.
     pub fn age(&self) -> f64 {
         self.age
+    }
+
+    /// The usual worth of a record that is evicted without having been read.
+    pub fn unread_worth(&self) -> f64 {
+        self.unread_worth.into()
     }
 
     /// By how much ages may differ and still count as equal: as much as that of an entry may be off.

@@ -24,6 +24,7 @@ use super::{
     queue_of, uses,
 };
 use crate::load_times::LoadTimes;
+use crate::{NewValue, Store, StoreOptions};
 use std::collections::HashMap;
 use std::io::BufRead;
 use std::process::Command;
@@ -243,7 +244,7 @@ impl ReplayNode {
 
     fn evict_from(&mut self, number: usize, chances: SecondChances) -> bool {
         let first = self.duel.as_ref().map_or(0.5, Duel::single_use_weight);
-        let pass = EvictionPass { first, turnovers: self.turnovers, chances };
+        let pass = EvictionPass { first, turnovers: self.turnovers, age_max: self.age, chances };
         let wide = self.stripes.len() == 1;
         let stripe = &mut self.stripes[number];
         while let Some(candidate) = stripe.lowest(pass, &mut self.looks) {
@@ -366,6 +367,38 @@ fn measure_a_trace() {
         run(&trace, limit, overhead, 256, Victim::LowestAge(2), true);
         run(&trace, limit, overhead, 256, Victim::LowestAge(4), true);
         run(&trace, limit, overhead, 256, Victim::LowestAge(2), false);
+    }
+}
+
+/// The hit ratio of a real store, with its holes and indexes, as the mean of three random hashers.
+#[test]
+#[ignore = "a measurement; needs LARDER_TRACE"]
+fn measure_the_store() {
+    const ROUNDS: usize = 3;
+    let trace = read_trace(&setting("LARDER_TRACE").expect("LARDER_TRACE names a trace"), 1, false);
+    let value = vec![b'v'; trace.requests.iter().map(|(_, len)| *len as usize).max().unwrap_or(0)];
+    for share in setting("LARDER_SHARES").as_deref().unwrap_or("10").split(',') {
+        let share: f64 = share.parse().expect("LARDER_SHARES are percentages");
+        let memory_max = (trace.payload as f64 * share / 100.0) as u64;
+        let mut hits = 0;
+        for _ in 0..ROUNDS {
+            let store = Store::new(StoreOptions { memory_max, ..StoreOptions::default() });
+            let context = store.context(1);
+            for &(number, len) in &trace.requests {
+                if store.is_over() {
+                    store.evict_excess(context, 1024);
+                }
+                let name = format!("key:{number:012}");
+                let key = store.key(name.as_bytes());
+                let mut keys = store.lock_one(key.place.stripe(), 0, context);
+                if keys.get(key).is_some() {
+                    hits += 1;
+                } else {
+                    keys.set(key, NewValue::Set(&value[..len as usize]), None);
+                }
+            }
+        }
+        println!("{memory_max} bytes: {:.4}", f64::from(hits) / (ROUNDS * trace.requests.len()) as f64);
     }
 }
 

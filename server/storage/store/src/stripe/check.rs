@@ -135,7 +135,7 @@ impl Stripe {
     /// Evicts all keys that the queues lead to. Returns the number of remaining keys, which no eviction would ever
     /// reach.
     pub fn drain_by_queues(&mut self) -> usize {
-        let pass = EvictionPass { first: 0.5, turnovers: 0.0, chances: SecondChances::Denied };
+        let pass = EvictionPass { first: 0.5, turnovers: 0.0, age_max: 0.0, chances: SecondChances::Denied };
         while self.evict_lowest(pass, Eviction::AllkeysLarder, Default::default()).is_some() {}
         self.all_keys()
     }
