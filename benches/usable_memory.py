@@ -115,7 +115,8 @@ class Trial:
 
 
 def start(stack: ExitStack, build: str, limit_mib: int) -> Trial:
-    node = Server(stack, [build, "--workers", "2", "--maxmemory", f"{limit_mib}mb"], core=None)
+    limits = ["--maxmemory", f"{limit_mib}mb", "--maxmemory-policy", "allkeys-larder"]
+    node = Server(stack, [build, "--workers", "2", *limits], core=None)
     Server(stack, [build, "--workers", "1", "--replicaof", "127.0.0.1", str(node.port)], core=None)
     wait_until("the replica is online", lambda: "state=online" in node.info("replication").get("slave0", ""))
     return Trial(build, limit_mib, node, [Connection(node.port) for _ in range(4)])

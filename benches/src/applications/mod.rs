@@ -114,6 +114,14 @@ impl LoadRun<'_> {
         // By default, Redis and Valkey do not evict, and wait five seconds for more replicas. Other servers keep
         // their own policy, and may lack these settings.
         match self.load.setup {
+            // The default policy keeps hashes without a TTL.
+            ServerSetup::MemoryLimit(_)
+                if self.load.figure == Figure::KeysHeld
+                    && send("INFO memory").is_ok_and(|info| info.contains("policy:larder")) =>
+            {
+                send("CONFIG SET maxmemory-policy allkeys-larder")
+                    .map_err(BenchError::io("cannot turn on eviction"))?;
+            }
             ServerSetup::MemoryLimit(_) if send("INFO memory").is_ok_and(|info| info.contains("policy:noeviction")) => {
                 send("CONFIG SET maxmemory-policy allkeys-lru").map_err(BenchError::io("cannot turn on eviction"))?;
             }
