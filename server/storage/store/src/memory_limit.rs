@@ -425,6 +425,14 @@ impl Store {
         self.memory_limit.add_reserved(bytes);
     }
 
+    /// Sets the bytes that count towards the limit for a stripe beside those that it uses, and subtracts its overdraft.
+    #[inline]
+    pub(super) fn set_reserve(&self, stripe: &mut Stripe, bytes: i64) {
+        let reserve = bytes - stripe.tenant_shares.overdraft_bytes;
+        self.memory_limit.add_reserved(reserve - stripe.accounted_reserve);
+        stripe.accounted_reserve = reserve;
+    }
+
     /// The most bytes of keys and values that one command can store, if all other keys are evicted.
     ///
     /// It is at least a segment, so that under a tiny limit short writes are left to the ordinary rules.

@@ -740,14 +740,6 @@ impl Store {
             let _ = self.reaper.try_send(ReaperJob::Values(values));
         }
     }
-
-    /// Sets the bytes that count towards the limit for a stripe beside those that it uses, and subtracts its overdraft.
-    #[inline]
-    pub(super) fn set_reserve(&self, stripe: &mut Stripe, bytes: i64) {
-        let reserve = bytes - stripe.tenant_shares.overdraft_bytes;
-        self.memory_limit.add_reserved(reserve - stripe.accounted_reserve);
-        stripe.accounted_reserve = reserve;
-    }
 }
 
 /// A string, or a missing key, read in place. The stripe stays locked for as long as this lives.
