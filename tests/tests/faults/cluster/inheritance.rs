@@ -15,6 +15,7 @@ fn a_node_that_joins_the_ready_made_three_behaves_as_they_do() {
     cluster.run_until_settled();
     let new = cluster.add();
     cluster.set(new, "--cluster-secret", "change this for more than one machine");
+    cluster.set(new, "--save", "3600 1");
     cluster.run(new);
     cluster.wait_until("the new node has its share", |cluster| {
         cluster.status().at(cluster.address(new).port()).is_some_and(|line| line.slot_count() == 4096)
