@@ -142,7 +142,7 @@ fn differences_in_counters_times_fields_and_libraries_are_found() {
         );
     }
     eval(&mut source, "for n = 1, 6000 do redis.call('HSET', 'hash', n, ('x'):rep(800)) end");
-    run(&mut source, &["HEXPIRE hash 55 FIELDS 1 7"]);
+    run(&mut source, &["HEXPIRE hash 3600 FIELDS 1 7"]);
     Importer::between(&source, &target, "--source-load 100").succeeds();
     for (prefix, last) in [("", 2), ("large-", 60)] {
         run(&mut target, &[&format!("XSETID {prefix}added {last} ENTRIESADDED 99")]);
