@@ -247,7 +247,7 @@ impl StripeDictionaries {
     }
 
     /// The counts of each dictionary, with its number.
-    #[cfg(debug_assertions)]
+    #[cfg(any(test, debug_assertions))]
     pub fn usages(&self) -> impl Iterator<Item = (usize, CompressionUsage)> {
         let shares = self.0.iter().flat_map(|shares| shares.by_number.iter().enumerate());
         shares.filter_map(|(number, share)| Some((number, share.as_ref()?.usage)))

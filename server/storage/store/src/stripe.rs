@@ -730,7 +730,7 @@ impl Drop for Stripe {
     }
 }
 
-#[cfg(debug_assertions)]
+#[cfg(any(test, debug_assertions))]
 mod check;
 
 #[cfg(test)]

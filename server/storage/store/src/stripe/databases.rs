@@ -243,7 +243,6 @@ mod tests {
             let mut listed = 0;
             store.each_entry(db, store.context(1), |_| listed += 1);
             assert_eq!(listed, model.iter().filter(|(other, _)| *other == db).count());
-            #[cfg(debug_assertions)]
             store.with_stripe(0, |stripe| stripe.check());
         }
     }

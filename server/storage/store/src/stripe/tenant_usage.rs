@@ -265,7 +265,7 @@ impl Stripe {
     }
 
     /// The tenant of a record and the bytes that must have been counted for it, if any.
-    #[cfg(debug_assertions)]
+    #[cfg(any(test, debug_assertions))]
     pub(super) fn counted_for(&self, found: BlockRef) -> Option<(u32, usize)> {
         let is_uncounted = record::cache_meta(self.arena.at(found)).is_uncounted();
         let tenant = self.tenant_of(self.key_place_of(found), found).filter(|_| !is_uncounted)?;
@@ -273,7 +273,7 @@ impl Stripe {
     }
 
     /// The keys and bytes of each tenant.
-    #[cfg(debug_assertions)]
+    #[cfg(any(test, debug_assertions))]
     pub(super) fn all_tenant_shares(&self) -> impl Iterator<Item = (u32, usize, usize)> {
         self.tenant_shares.by_tenant.iter().map(|(tenant, share)| (*tenant, share.keys, share.bytes))
     }
