@@ -136,6 +136,25 @@ fn a_key_in_constant_use_outlives_unread_ones_whatever_its_size() {
 }
 
 #[test]
+fn keys_in_constant_use_stay_whatever_the_size_of_the_unread_ones() {
+    // A busy key is worth as much as an unread one that has about a 15th to a 30th of its size.
+    const LENS: [usize; 8] = [100, 2000, 20_000, 60_000, 100_000, 100_000, 100_000, 300_000];
+    for page_len in [1000, 4000, 8000, 16_000] {
+        let mut node = Node::start_with(&FLAGS);
+        for (number, len) in LENS.into_iter().enumerate() {
+            assert_eq!(write(&mut node, "SET busy:# VALUE EX 900", number..number + 1, len), 0);
+        }
+        let pages = 80_000 / page_len;
+        for round in 0..600 {
+            assert_eq!(write(&mut node, "GETRANGE busy:# 0 0", 0..LENS.len(), 0), 0);
+            assert_eq!(write(&mut node, "SET page:# VALUE", round * pages..(round + 1) * pages, page_len), 0);
+        }
+        assert!(node.info_number("evicted_keys") > 2000);
+        assert_eq!(node.call("KEYS busy:*").as_slice().map(<[Reply]>::len), Some(LENS.len()), "{page_len}");
+    }
+}
+
+#[test]
 fn a_script_that_writes_more_than_the_limit_keeps_all_its_keys() {
     let mut node = Node::start_with(&FLAGS);
     let script = "for i = 1, 3000 do redis.call('SET', 'k' .. i, string.rep('x', 10000), 'EX', 900) end \
