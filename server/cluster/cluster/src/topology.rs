@@ -22,6 +22,7 @@ mod codec;
 mod manual;
 #[cfg(test)]
 mod tests;
+mod user_edits;
 mod users;
 
 use super::id::{Id, ShardId};
@@ -33,6 +34,8 @@ pub use change::{ChangeError, TopologyChange};
 pub use codec::{decode_change, encode_change};
 use larder_wire::slot::Slot;
 use std::collections::{BTreeMap, BTreeSet};
+use user_edits::Revocations;
+pub use user_edits::UserEdit;
 pub use users::UserRules;
 pub(crate) use users::{read_users, write_users};
 
@@ -78,8 +81,11 @@ pub struct Topology {
     rules: BTreeMap<String, String>,
     /// An empty text stands for a deleted user.
     users: UserRules,
-    /// The users in the configurations of the nodes, each set with the nodes that have it.
-    user_configurations: BTreeMap<UserRules, BTreeSet<Id>>,
+    /// The users in the configurations of the nodes, each set with the nodes that have it. Each node has the count of
+    /// `revocations` at which it recorded the set.
+    user_configurations: BTreeMap<UserRules, BTreeMap<Id, u64>>,
+    /// Empty while there are no `user_configurations`.
+    revocations: Revocations,
     abandonment: AbandonmentState,
     /// `None` up to [`ProtocolVersion::MARKED_MAX`], so that builds without this field can read the topology.
     version: Option<ProtocolVersion>,
@@ -221,6 +227,7 @@ impl Default for Topology {
             rules: BTreeMap::new(),
             users: BTreeMap::new(),
             user_configurations: BTreeMap::new(),
+            revocations: Revocations::default(),
             abandonment: AbandonmentState::default(),
             version: None,
             next_node: 1,

@@ -354,6 +354,11 @@ fn save(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
             "ERR There was an error trying to save the ACLs. Please check the server logs for more information",
         )
     })?;
+    // The cluster records the saved file, so that the node's next start can tell an edit of it. The file is saved either way.
+    let change = users::shared::pending_change(cx.engine);
+    if let Ok(Some(wait)) = set_users(cx, change.is_none(), || Ok(Vec::from_iter(change))) {
+        return Ok(Done::Wait(wait));
+    }
     cx.reply.ok();
     REPLIED
 }

@@ -64,7 +64,7 @@ pub fn install(engine: &Engine, view: ClusterView) {
         // The changes are older than this process's part in the cluster, so its clients have logged in by outdated passwords.
         users::disconnect(engine, &with_new_credentials);
     }
-    let is_configured = |topology: &Topology| topology.is_user_configured(users::shared::DEFAULT);
+    let is_configured = users::shared::is_default_configured;
     let is_by_configuration = !is_configured(&before.topology) && is_configured(&view.topology);
     if is_by_configuration && was_open && !users::is_default_open(engine) {
         // A node has started with a password. Unlike after a command, the clients that are connected should have needed it.

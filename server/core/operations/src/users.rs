@@ -36,6 +36,11 @@ pub enum UserSetupError {
     NotText(String),
     #[error("the nodes of a cluster share their users, which must be UTF-8 text: at most 1000 users and 480 KiB")]
     NotShareable,
+    #[error(
+        "the file lets the user 'default' in without a password, which would open the cluster. Remove its line, or run \
+         CONFIG SET requirepass \"\" first"
+    )]
+    OpensCluster,
 }
 
 /// Whether new users and selectors may use all channels.
@@ -78,7 +83,12 @@ pub fn load(engine: &Engine) -> Result<(), UserSetupError> {
     }
     if engine.cluster.is_on() {
         let rules = shared::rules_of(users.iter())?;
-        shared::configure(engine, rules, &engine.settings.requirepass(), ConfigurationAccess::Read);
+        shared::configure(engine, rules, ConfigurationAccess::Read);
+    } else if let Some(default) = users.iter().find(|user| *user.name == *shared::DEFAULT.as_bytes())
+        && engine.settings.has_password()
+        && (default.needs_no_password || !default.accepts(engine.settings.requirepass().as_bytes()))
+    {
+        tracing::warn!("requirepass has no effect, since the line of the user 'default' overrides it");
     }
     replace(engine, users);
     Ok(())
@@ -105,8 +115,11 @@ pub fn reload(engine: &Engine, path: &Path) -> Result<(), UserSetupError> {
     let users = user_file::read(path, &engine.users.commands, permits_channels_by_default(engine));
     let users = users.map_err(UserSetupError::Reload)?;
     if engine.cluster.is_on() {
-        let password = engine.settings.requirepass_of_next_start();
-        shared::configure(engine, shared::rules_of(users.iter())?, &password, ConfigurationAccess::Read);
+        let rules = shared::rules_of(users.iter())?;
+        if rules.contains_key(shared::DEFAULT) && shared::are_open(engine, &rules) && engine.users.need_login() {
+            return Err(UserSetupError::OpensCluster);
+        }
+        shared::configure(engine, rules, ConfigurationAccess::Read);
         shared::apply(engine);
     } else {
         replace(engine, users);
@@ -125,7 +138,7 @@ pub fn save(engine: &Engine, path: &Path) -> std::io::Result<()> {
     if engine.cluster.is_on()
         && let Ok(rules) = shared::rules_of(users.iter().map(|user| &**user))
     {
-        shared::configure(engine, rules, "", ConfigurationAccess::Written);
+        shared::configure(engine, rules, ConfigurationAccess::Written);
     }
     Ok(())
 }
@@ -140,7 +153,7 @@ pub fn note_config_written(engine: &Engine, lines: &[UserLine]) {
         lines.iter().filter_map(|line| engine.users.parse_line(line, permits_all_channels).ok()).collect();
     let rules = if file_path(engine).is_some() { Ok(shared::listed(engine)) } else { shared::rules_of(users.iter()) };
     if let Ok(rules) = rules {
-        shared::configure(engine, rules, &engine.settings.requirepass_of_next_start(), ConfigurationAccess::Written);
+        shared::configure(engine, rules, ConfigurationAccess::Written);
     }
 }
 

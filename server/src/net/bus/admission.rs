@@ -134,7 +134,7 @@ impl Bus {
         });
         // The users of founders and replacements count before they are members, so no node is open in the meantime.
         let recorded = predecessor.and_then(|id| topology.configured_users(id));
-        let edits = shared::edits(engine, topology, recorded, &request.users);
+        let edits = shared::edits(engine, topology, predecessor, &request.users);
         if let Some(node) = predecessor
             && recorded.is_some_and(|recorded| *recorded != request.users)
         {

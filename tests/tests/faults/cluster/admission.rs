@@ -8,6 +8,7 @@ use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
 
 const NO_REPLICAS: (&str, &str) = ("--cluster-replicas", "0");
 const NOT_JOINED: &str = "LOADING the node has not joined a cluster yet*";
@@ -235,6 +236,86 @@ fn an_aclfile_applies_to_all_nodes_and_a_saved_one_undoes_nothing() {
     cluster.run(0);
     cluster.wait_for_log(0, "user 'c' has another password or other rules in the cluster");
     assert!(!accepts(&cluster, 0, "c one"));
+}
+
+/// Three nodes that read the same `aclfile`, as if it were copied to each.
+fn with_aclfile(users: &str) -> (Cluster, PathBuf) {
+    let mut cluster = Cluster::prepare(3, &[NO_REPLICAS]);
+    let file = cluster.data(0).join("users.acl");
+    fs::write(&file, users).unwrap();
+    for node in 0..3 {
+        cluster.set(node, "--aclfile", file.to_str().unwrap());
+    }
+    cluster.run_until_settled();
+    // Each node records its configuration before `ACL LOAD` replies.
+    for node in 0..3 {
+        cluster.client(node).check("ACL LOAD", "OK");
+    }
+    (cluster, file)
+}
+
+/// Restarts a node, and waits until all have applied its file, which gets one more user for that.
+fn restart_with_file(cluster: &mut Cluster, node: usize, file: &Path) {
+    let users = fs::read_to_string(file).unwrap();
+    let marker = format!("marker{node}-{}", users.len());
+    fs::write(file, format!("{users}user {marker} on >marker\n")).unwrap();
+    cluster.kill(node);
+    cluster.run(node);
+    check_logins(cluster, &[&format!("{marker} marker")], &[]);
+}
+
+#[track_caller]
+fn check_logins(cluster: &Cluster, accepted: &[&str], refused: &[&str]) {
+    for node in 0..3 {
+        for login in accepted {
+            log_in(cluster, node, login);
+        }
+        for login in refused {
+            assert!(!accepts(cluster, node, login), "node {node} accepts {login}");
+        }
+    }
+}
+
+#[test]
+fn a_file_that_a_node_reads_late_undoes_no_revocation() {
+    let _permit = side_by_side();
+    let (mut cluster, file) = with_aclfile("user app on >one +@all\nuser two on >a >b +@all\n");
+    fs::write(&file, "user app on >second +@all\nuser two on >a >b >c +@all\nuser guest on >guest +@all\n").unwrap();
+    let mut admin = cluster.client(0);
+    admin.check_all(&["ACL LOAD", "ACL SETUSER app resetpass >third", "ACL SETUSER two <a -flushall"], "OK");
+    admin.check("ACL DELUSER guest", "1");
+    restart_with_file(&mut cluster, 1, &file);
+    check_logins(&cluster, &["app third", "two b", "two c"], &["app one", "app second", "two a", "guest guest"]);
+    log_in(&cluster, 1, "two b").check_matches("FLUSHALL", "NOPERM *");
+}
+
+#[test]
+fn only_a_command_for_the_password_opens_a_cluster() {
+    let _permit = side_by_side();
+    let (mut cluster, file) = with_aclfile("user app on >one +@all\n");
+    cluster.client(0).check_all(&["ACL SAVE", "CONFIG SET requirepass first"], "OK");
+    restart_with_file(&mut cluster, 1, &file);
+    check_logins(&cluster, &["default first"], &["default wrong"]);
+    log_in(&cluster, 0, "first").check_matches("ACL LOAD", "ERR *would open the cluster*");
+    check_logins(&cluster, &["default first"], &["default wrong"]);
+
+    // The saved line of `default` does not hide an edit of `requirepass`.
+    restart_with(&mut cluster, 0, "--requirepass", "second");
+    check_logins(&cluster, &["default second"], &["default first"]);
+}
+
+#[test]
+fn a_file_that_is_put_back_after_a_save_applies() {
+    let _permit = side_by_side();
+    let original = "user app on >one +@all\nuser other on >one +@all\n";
+    let (mut cluster, file) = with_aclfile(original);
+    let mut admin = cluster.client(0);
+    admin.check("ACL DELUSER other", "1");
+    admin.check_all(&["ACL SETUSER guest on >guest", "ACL SETUSER app resetpass >two", "ACL SAVE"], "OK");
+    fs::write(&file, original).unwrap();
+    cluster.kill(0);
+    cluster.run(0);
+    check_logins(&cluster, &["app one", "other one"], &["app two", "guest guest"]);
 }
 
 #[test]

@@ -508,9 +508,9 @@ proptest! {
 fn a_newer_version_is_reported() {
     let mut bytes = encode_change(&join(1));
     assert_eq!(bytes[0], 2, "nodes of the previous version can read changes that they know");
-    bytes[0] = 9;
+    bytes[0] = 10;
     let error = decode_change(&bytes).unwrap_err().to_string();
-    assert_eq!(error, "it has version 9, but this node only knows versions up to 8: upgrade this node");
+    assert_eq!(error, "it has version 10, but this node only knows versions up to 9: upgrade this node");
 }
 
 #[test]

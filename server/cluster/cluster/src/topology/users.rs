@@ -4,6 +4,7 @@
 //! can tell an edit, which applies to the whole cluster, from an unchanged file that the cluster has moved on from.
 
 use super::change::{ChangeError, ensure};
+use super::user_edits::{Revocations, UserEdit};
 use super::{Topology, USER_NAME_BYTES_MAX, USER_RULES_BYTES_MAX, USERS_MAX};
 use crate::codec::{ByteReader, ByteWriter, DecodeError};
 use crate::id::Id;
@@ -20,7 +21,13 @@ impl Topology {
 
     /// The users in a node's configuration, if it has recorded them.
     pub fn configured_users(&self, node: Id) -> Option<&UserRules> {
-        self.user_configurations.iter().find(|(_, nodes)| nodes.contains(&node)).map(|(users, _)| users)
+        self.user_configurations.iter().find(|(_, nodes)| nodes.contains_key(&node)).map(|(users, _)| users)
+    }
+
+    /// The rules that a user gets by an edit of a node's configuration, in any order. Empty if a deleted user stays so.
+    pub fn merge_user_edit(&self, node: Id, edit: UserEdit<'_>) -> String {
+        let count_seen = self.user_configurations.values().find_map(|nodes| nodes.get(&node));
+        self.revocations.merge(edit, count_seen.copied().unwrap_or(0))
     }
 
     /// Whether the configuration of any node has this user.
@@ -44,7 +51,7 @@ impl Topology {
         ensure(self.configured_users(node) != Some(configured), || ChangeError::NoChange)?;
         self.set_users(edits)?;
         self.forget_configured_users(node);
-        self.user_configurations.entry(configured.clone()).or_default().insert(node);
+        self.user_configurations.entry(configured.clone()).or_default().insert(node, self.revocations.count());
         Ok(())
     }
 
@@ -53,6 +60,9 @@ impl Topology {
             nodes.remove(&node);
             !nodes.is_empty()
         });
+        if self.user_configurations.is_empty() {
+            self.revocations = Revocations::default();
+        }
     }
 
     fn set_users(&mut self, users: &UserRules) -> Result<(), ChangeError> {
@@ -62,7 +72,12 @@ impl Topology {
         let added = users.keys().filter(|name| !self.users.contains_key(*name)).count();
         let has_room = self.users.len() + added <= USERS_MAX;
         ensure(has_room, || ChangeError::User("the cluster already has the maximum of 1000 users"))?;
-        self.users.extend(users.clone());
+        for (name, rules) in users {
+            let before = self.users.insert(name.clone(), rules.clone());
+            if !self.user_configurations.is_empty() {
+                self.revocations.note(name, &before.unwrap_or_default(), rules);
+            }
+        }
         Ok(())
     }
 }

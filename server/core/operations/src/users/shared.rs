@@ -4,18 +4,19 @@
 //! for the node. So a changed file applies to all nodes, and an unchanged one undoes nothing. Without a record, the edits are
 //! the users that the cluster lacks. They apply on their node at once, and on the others once the bus has submitted them.
 //!
-//! `requirepass` is recorded as the rules `resetpass #HASH`, so it leaves the other rules of `default` alone.
+//! [`Topology::merge_user_edit`] decides what an edit does to a user that commands have changed too.
 
 use super::{UserSetupError, update};
-use larder_cluster::topology::{Topology, TopologyChange, USERS_MAX, UserRules};
+use larder_cluster::id::Id;
+use larder_cluster::topology::{Topology, TopologyChange, USERS_MAX, UserEdit, UserRules};
 use larder_engine::Engine;
 use larder_engine::acl::{User, UserError};
 use std::sync::Arc;
 
 pub const DEFAULT: &str = "default";
 
-/// How the rules for `requirepass` begin. The rules of a whole user begin with `on` or `off`.
-const PASSWORD_ONLY: &str = "resetpass ";
+/// The entry of a configuration that has the hash of its `requirepass`, with a `#`. No user's name has a space.
+const REQUIREPASS: &str = "default requirepass";
 
 /// The maximum size of the users in a configuration. An entry of the log must hold them twice.
 const CONFIGURED_BYTES_MAX: usize = 480 << 10;
@@ -45,7 +46,7 @@ pub(super) fn rules_of<'a>(users: impl Iterator<Item = &'a User>) -> Result<User
 /// The users that the node's `user` lines or `aclfile` define.
 pub(super) fn listed(engine: &Engine) -> UserRules {
     let mut users = configured(engine);
-    users.retain(|_, rules| !rules.starts_with(PASSWORD_ONLY));
+    users.remove(REQUIREPASS);
     users
 }
 
@@ -54,10 +55,11 @@ pub fn configured(engine: &Engine) -> UserRules {
     engine.users.shared.lock().configured.clone()
 }
 
-/// Notes the users of the node's configuration. `password` counts if they do not include `default`.
-pub(super) fn configure(engine: &Engine, mut users: UserRules, password: &str, access: ConfigurationAccess) {
-    if let Some(hash) = engine.users.default_by_password(password).passwords.first() {
-        users.entry(DEFAULT.to_owned()).or_insert_with(|| format!("{PASSWORD_ONLY}#{}", hash.text()));
+/// Notes the users and the `requirepass` of the node's configuration.
+pub(super) fn configure(engine: &Engine, mut users: UserRules, access: ConfigurationAccess) {
+    if let Some(hash) = engine.users.default_by_password(&engine.settings.requirepass_of_next_start()).passwords.first()
+    {
+        users.insert(REQUIREPASS.to_owned(), format!("#{}", hash.text()));
     }
     let mut shared = engine.users.shared.lock();
     let before = std::mem::replace(&mut shared.configured, users.clone());
@@ -70,69 +72,89 @@ pub(super) fn configure(engine: &Engine, mut users: UserRules, password: &str, a
     }
 }
 
-/// The users that a configuration changes in the cluster. `recorded` is the same node's previous configuration.
+/// The users that a configuration changes in the cluster. `node` is the one whose record has the previous configuration.
 ///
-/// A user that has left the configuration is deleted. `default` is the exception, so that a forgotten flag never opens the
-/// cluster.
-pub fn edits(engine: &Engine, topology: &Topology, recorded: Option<&UserRules>, configured: &UserRules) -> UserRules {
-    let mut edits = UserRules::new();
-    for (name, rules) in configured {
-        let present = topology.users().get(name);
-        if recorded.map_or(present.is_some(), |recorded| recorded.get(name) == Some(rules)) {
-            continue;
-        }
-        let earlier = recorded.and_then(|recorded| recorded.get(name));
-        let edited = match (earlier, present) {
-            (Some(earlier), Some(present)) if split_credentials(earlier).0 == split_credentials(rules).0 => {
-                with_credentials_of(present, rules)
-            }
-            _ => resolve(engine, present, rules),
-        };
-        edits.insert(name.clone(), edited);
+/// A user that has left the configuration is deleted, except for `default`. No configuration opens a cluster that needs a login.
+pub fn edits(engine: &Engine, topology: &Topology, node: Option<Id>, configured: &UserRules) -> UserRules {
+    match node.and_then(|node| Some((node, topology.configured_users(node)?))) {
+        Some((node, recorded)) => edits_since(engine, topology, node, recorded, configured),
+        None => lacking_users(engine, topology, configured),
     }
-    for name in recorded.into_iter().flat_map(UserRules::keys) {
-        if name != DEFAULT && !configured.contains_key(name) {
+}
+
+fn lacking_users(engine: &Engine, topology: &Topology, configured: &UserRules) -> UserRules {
+    let mut users = configured.clone();
+    if let Some(hash) = users.remove(REQUIREPASS) {
+        let default = || normalize(engine, DEFAULT, format!("{} resetpass {hash}", unrestricted(engine)));
+        users.entry(DEFAULT.to_owned()).or_insert_with(default);
+    }
+    users.retain(|name, _| !topology.users().contains_key(name));
+    users
+}
+
+fn edits_since(
+    engine: &Engine,
+    topology: &Topology,
+    node: Id,
+    recorded: &UserRules,
+    configured: &UserRules,
+) -> UserRules {
+    let unrestricted = unrestricted(engine);
+    let rules_in = |users: &UserRules, name: &str| {
+        users.get(name).cloned().unwrap_or_else(|| if name == DEFAULT { unrestricted.clone() } else { String::new() })
+    };
+    let merge = |edit: UserEdit<'_>| normalize(engine, edit.name, topology.merge_user_edit(node, edit));
+    let mut edits = UserRules::new();
+    for (name, edited) in configured {
+        if name != REQUIREPASS && recorded.get(name) != Some(edited) {
+            let (earlier, present) = (rules_in(recorded, name), rules_in(topology.users(), name));
+            edits.insert(name.clone(), merge(UserEdit { name, earlier: &earlier, edited, present: &present }));
+        }
+    }
+    if let Some(hash) = configured.get(REQUIREPASS).filter(|hash| recorded.get(REQUIREPASS) != Some(hash)) {
+        // The edit only adds the password, so the old one stays valid during a rotation that has begun with `ACL SETUSER`.
+        let present = edits.remove(DEFAULT).unwrap_or_else(|| rules_in(topology.users(), DEFAULT));
+        let edit = UserEdit { name: DEFAULT, earlier: "on", edited: &format!("on {hash}"), present: &present };
+        edits.insert(DEFAULT.to_owned(), merge(edit));
+    }
+    for name in recorded.keys() {
+        if name != DEFAULT && name != REQUIREPASS && !configured.contains_key(name) {
             edits.insert(name.clone(), String::new());
         }
     }
-    edits
-}
-
-/// The rules of a user that decide on logins, and its other rules.
-fn split_credentials(rules: &str) -> (Vec<&str>, Vec<&str>) {
-    rules.split(' ').partition(|word| matches!(*word, "on" | "off" | "nopass") || word.starts_with('#'))
-}
-
-/// The rules of a user after an edit of its permissions alone. That brings back no password or user that a command has removed.
-fn with_credentials_of(present: &str, edited: &str) -> String {
-    if present.is_empty() {
-        return String::new();
+    if are_open(engine, &edits) && !are_open(engine, topology.users()) {
+        edits.remove(DEFAULT);
     }
-    [split_credentials(present).0, split_credentials(edited).1].concat().join(" ")
+    edits
 }
 
 /// The edits of this node's configuration.
 pub fn own_edits(engine: &Engine, topology: &Topology) -> UserRules {
     let shared = engine.users.shared.lock();
-    let recorded = engine.cluster.me().and_then(|me| topology.configured_users(me));
-    let mut edits = edits(engine, topology, recorded, &shared.configured);
-    edits.retain(|name, _| !shared.written.contains(name));
-    edits
+    let Some((me, recorded)) = engine.cluster.me().and_then(|me| Some((me, topology.configured_users(me)?))) else {
+        return lacking_users(engine, topology, &shared.configured);
+    };
+    // What the node has written itself is no edit.
+    let mut recorded = recorded.clone();
+    for name in &shared.written {
+        match shared.configured.get(name) {
+            Some(rules) => recorded.insert(name.clone(), rules.clone()),
+            None => recorded.remove(name),
+        };
+    }
+    edits_since(engine, topology, me, &recorded, &shared.configured)
 }
 
-/// The whole rules of a user, after those of a configuration. A password that is among the user's already changes nothing,
-/// so that the old one stays valid during a rotation that has begun with `ACL SETUSER`.
-fn resolve(engine: &Engine, present: Option<&String>, rules: &str) -> String {
-    let Some(hash) = rules.strip_prefix(PASSWORD_ONLY) else { return rules.to_owned() };
-    let unrestricted = || String::from_utf8_lossy(&User::unrestricted(&engine.users.commands).text()).into_owned();
-    let present = present.cloned().unwrap_or_else(unrestricted);
-    if present.split(' ').any(|word| word == hash) {
-        return present;
-    }
-    let joined = format!("{present} {rules}");
-    match parse(engine, DEFAULT, &joined) {
-        Ok(user) => String::from_utf8_lossy(&user.text()).into_owned(),
-        Err(_) => joined,
+/// The rules of `default` if nothing has changed it.
+fn unrestricted(engine: &Engine) -> String {
+    String::from_utf8_lossy(&User::unrestricted(&engine.users.commands).text()).into_owned()
+}
+
+/// Rules in the order of `ACL LIST`, so that equal users have equal texts.
+fn normalize(engine: &Engine, name: &str, rules: String) -> String {
+    match parse(engine, name, &rules) {
+        Ok(user) if !rules.is_empty() => String::from_utf8_lossy(&user.text()).into_owned(),
+        _ => rules,
     }
 }
 
@@ -146,7 +168,15 @@ fn parse(engine: &Engine, name: &str, rules: &str) -> Result<User, UserError> {
 /// Whether clients need no login with these users.
 pub fn are_open(engine: &Engine, users: &UserRules) -> bool {
     let is_open = |user: User| user.is_on && user.needs_no_password;
-    users.get(DEFAULT).is_none_or(|rules| parse(engine, DEFAULT, rules).is_ok_and(is_open))
+    match users.get(DEFAULT) {
+        Some(rules) => parse(engine, DEFAULT, rules).is_ok_and(is_open),
+        None => !users.contains_key(REQUIREPASS),
+    }
+}
+
+/// Whether the configuration of any node has a `requirepass` or a line for `default`.
+pub fn is_default_configured(topology: &Topology) -> bool {
+    topology.is_user_configured(DEFAULT) || topology.is_user_configured(REQUIREPASS)
 }
 
 /// The change that records this node's configuration, if the cluster lacks it. `None` also until the node has registered
@@ -193,15 +223,17 @@ pub fn report_differences(engine: &Engine) {
     let view = engine.cluster.view();
     let configured = configured(engine);
     for (name, rules) in &configured {
-        let present = view.topology.users().get(name);
-        if present != Some(&resolve(engine, present, rules)) {
+        let is_password = name == REQUIREPASS;
+        let name = if is_password { DEFAULT } else { name };
+        let is_same = |present: &String| if is_password { present.contains(rules) } else { present == rules };
+        if !view.topology.users().get(name).is_some_and(is_same) {
             tracing::warn!(
                 "user '{name}' has another password or other rules in the cluster than in this node's configuration, and \
-                 the cluster's apply. To change them, use ACL SETUSER, or edit the configuration and restart"
+                 the cluster's apply. To change them, use ACL SETUSER or ACL LOAD"
             );
         }
     }
-    if !configured.contains_key(DEFAULT) && engine.users.need_login() {
+    if are_open(engine, &configured) && engine.users.need_login() {
         tracing::info!(
             "clients need the password of the cluster, although this node's configuration has none. To remove it: \
              CONFIG SET requirepass \"\""
