@@ -280,13 +280,23 @@ fn check_logins(cluster: &Cluster, accepted: &[&str], refused: &[&str]) {
 fn a_file_that_a_node_reads_late_undoes_no_revocation() {
     let _permit = side_by_side();
     let (mut cluster, file) = with_aclfile("user app on >one +@all\nuser two on >a >b +@all\n");
-    fs::write(&file, "user app on >second +@all\nuser two on >a >b >c +@all\nuser guest on >guest +@all\n").unwrap();
+    fs::write(&file, "user app on >second +@all\nuser two on >a >b >c +@all -keys\nuser guest on >guest +@all\n")
+        .unwrap();
     let mut admin = cluster.client(0);
     admin.check_all(&["ACL LOAD", "ACL SETUSER app resetpass >third", "ACL SETUSER two <a -flushall"], "OK");
     admin.check("ACL DELUSER guest", "1");
+    let edited =
+        fs::read_to_string(&file).unwrap().replace("-keys", "-keys -dbsize").replace(">guest", ">guest >other");
+    fs::write(&file, edited).unwrap();
     restart_with_file(&mut cluster, 1, &file);
-    check_logins(&cluster, &["app third", "two b", "two c"], &["app one", "app second", "two a", "guest guest"]);
-    log_in(&cluster, 1, "two b").check_matches("FLUSHALL", "NOPERM *");
+    check_logins(
+        &cluster,
+        &["app third", "two b", "two c"],
+        &["app one", "app second", "two a", "guest guest", "guest other"],
+    );
+    for denied in ["FLUSHALL", "KEYS *", "DBSIZE"] {
+        log_in(&cluster, 2, "two b").check_matches(denied, "NOPERM *");
+    }
 }
 
 #[test]

@@ -1,9 +1,11 @@
 //! How an edit of a node's configuration changes a user of the cluster.
 //!
 //! A node sees an edit only when it starts, and cannot tell whether the edit is older than a command. The same file may have
-//! reached the cluster through another node long ago. So the two directions differ: **an edit revokes all that it removes, and
-//! grants nothing that the cluster has revoked since the node's previous configuration.** A *grant* is the rule `on`, a password,
-//! `nopass`, or all other rules of a user together.
+//! reached the cluster through another node long ago. So **an edit grants nothing that the cluster has revoked since the
+//! node's previous configuration.** A *grant* is the rule `on`, a password, `nopass`, or the rules of one [`PermissionKind`].
+//!
+//! Rules of one kind depend on their order and overlap, so two changes of them cannot be combined. The cluster's stay, and only
+//! the commands that the edit denies are added.
 
 use crate::codec::{ByteReader, ByteWriter, DecodeError};
 use sha2::{Digest, Sha256};
@@ -14,41 +16,78 @@ const REVOCATIONS_MAX: usize = 10_000;
 
 const NO_PASSWORD: &str = "nopass";
 
+/// The permissions that an edit changes independently of each other.
+#[derive(Clone, Copy)]
+enum PermissionKind {
+    /// Limits, and the flag for payloads.
+    Other,
+    Keys,
+    Channels,
+    Databases,
+    Commands,
+    Selectors,
+}
+
+impl PermissionKind {
+    const COUNT: usize = PermissionKind::Selectors as usize + 1;
+
+    fn of(word: &str) -> PermissionKind {
+        match word.chars().next() {
+            Some('~' | '%') => PermissionKind::Keys,
+            Some('&') => PermissionKind::Channels,
+            Some('+' | '-') => PermissionKind::Commands,
+            _ if word == "resetchannels" => PermissionKind::Channels,
+            _ if word.starts_with("db=") || word.ends_with("dbs") => PermissionKind::Databases,
+            _ => PermissionKind::Other,
+        }
+    }
+}
+
 /// The rules of a user, as `ACL LIST` shows them, in the parts that an edit changes separately. A deleted user has the default.
 #[derive(Clone, Default)]
 struct UserParts<'a> {
     is_on: bool,
     /// Hashes with their `#`, or [`NO_PASSWORD`].
     passwords: Vec<&'a str>,
-    permissions: String,
+    /// By [`PermissionKind`].
+    permissions: [Vec<&'a str>; PermissionKind::COUNT],
 }
 
 impl<'a> UserParts<'a> {
     fn parse(rules: &'a str) -> UserParts<'a> {
         let mut parts = UserParts::default();
-        let mut permissions = Vec::new();
-        for word in rules.split(' ') {
+        let (root, selectors) = rules.split_at(rules.find(" (").unwrap_or(rules.len()));
+        parts.permissions[PermissionKind::Selectors as usize].extend(words(selectors));
+        for word in words(root) {
             match word {
                 "on" | "off" => parts.is_on = word == "on",
                 _ if word == NO_PASSWORD || word.starts_with('#') => parts.passwords.push(word),
-                _ => permissions.push(word),
+                _ => parts.permissions[PermissionKind::of(word) as usize].push(word),
             }
         }
-        parts.permissions = permissions.join(" ");
         parts
     }
 
-    fn grants(&self) -> Vec<&str> {
-        let mut grants = self.passwords.clone();
-        grants.extend(self.is_on.then_some("on"));
-        grants.push(&self.permissions);
+    fn grants(&self) -> Vec<String> {
+        let mut grants: Vec<String> = self.passwords.iter().map(ToString::to_string).collect();
+        grants.extend(self.is_on.then(|| "on".to_owned()));
+        grants.extend((0..PermissionKind::COUNT).map(|kind| self.permission_grant(kind)));
         grants
+    }
+
+    /// Having no rule of a kind is a grant too: the user may have no limit, or all databases.
+    fn permission_grant(&self, kind: usize) -> String {
+        format!("{kind} {}", self.permissions[kind].join(" "))
     }
 
     fn text(&self) -> String {
         let switch = if self.is_on { "on" } else { "off" };
-        [&[switch], &self.passwords[..], &[&self.permissions]].concat().join(" ")
+        [&[switch], &self.passwords[..], &self.permissions.concat()].concat().join(" ")
     }
+}
+
+fn words(rules: &str) -> impl Iterator<Item = &str> {
+    rules.split(' ').filter(|word| !word.is_empty())
 }
 
 /// The latest grants that users have lost, in their order.
@@ -66,11 +105,11 @@ impl Revocations {
 
     /// Notes what a user loses when its rules change.
     pub fn note(&mut self, name: &str, before: &str, after: &str) {
-        let (before, after) = (UserParts::parse(before), UserParts::parse(after));
-        let remaining = after.grants();
-        for grant in before.grants() {
+        let grants_of = |rules: &str| if rules.is_empty() { Vec::new() } else { UserParts::parse(rules).grants() };
+        let remaining = grants_of(after);
+        for grant in grants_of(before) {
             if !remaining.contains(&grant) {
-                self.digests.push_back(digest(name, grant));
+                self.digests.push_back(digest(name, &grant));
                 self.count += 1;
             }
         }
@@ -86,6 +125,10 @@ impl Revocations {
             self.digests.iter().rev().take(unseen).any(|digest| *digest == wanted)
         };
         let [earlier, edited, present] = [edit.earlier, edit.edited, edit.present].map(UserParts::parse);
+        if edit.present.is_empty() {
+            let is_added = edit.earlier.is_empty() && !edited.grants().iter().any(|grant| is_revoked(grant));
+            return if is_added { edit.edited.to_owned() } else { String::new() };
+        }
         let is_open = present.passwords == [NO_PASSWORD];
         let is_gained =
             |password: &&str| !earlier.passwords.contains(password) && !present.passwords.contains(password);
@@ -102,17 +145,21 @@ impl Revocations {
                 .passwords
                 .retain(|password| edited.passwords.contains(password) || !earlier.passwords.contains(password));
         }
-        if edit.present.is_empty() {
-            let is_added = edit.earlier.is_empty() && !edited.grants().into_iter().any(is_revoked);
-            let user = UserParts { passwords: merged.passwords, ..edited };
-            return if is_added || !new.is_empty() { user.text() } else { String::new() };
-        }
         let is_switched = edit.earlier.is_empty() || edited.is_on != earlier.is_on;
         if is_switched && !(edited.is_on && is_revoked("on")) {
             merged.is_on = edited.is_on;
         }
-        if edited.permissions != earlier.permissions && !is_revoked(&edited.permissions) {
-            merged.permissions = edited.permissions;
+        for (kind, rules) in merged.permissions.iter_mut().enumerate() {
+            let [before, after] = [&earlier.permissions[kind], &edited.permissions[kind]];
+            if after == before || after == rules || is_revoked(&edited.permission_grant(kind)) {
+                continue;
+            }
+            if rules == before {
+                rules.clone_from(after);
+            } else if kind == PermissionKind::Commands as usize {
+                // The first rule is `+@all` or `-@all`, from which the others start.
+                rules.extend(after.iter().skip(1).filter(|rule| rule.starts_with('-') && !before.contains(rule)));
+            }
         }
         merged.text()
     }
@@ -165,9 +212,21 @@ mod tests {
     #[test]
     fn an_edit_changes_only_the_parts_that_it_touches() {
         assert_eq!(merged("on #a ~x", "on #c ~x", &["on #a ~x", "off #b ~y"]), "off #c ~y");
-        assert_eq!(merged("on #a ~x", "on #a ~z", &["on #a ~x", "on #b ~y"]), "on #b ~z");
+        assert_eq!(merged("on #a ~x", "on #a ~z", &["on #a ~x", "on #b ~x"]), "on #b ~z");
         assert_eq!(merged("on #a #b ~x", "on #a #b #c ~x", &["on #a #b ~x", "on #b ~x"]), "on #b #c ~x");
         assert_eq!(merged("on #a #b ~x", "off #b ~x", &["on #a #b ~x", "on #a #b #c ~x"]), "off #b #c ~x");
+    }
+
+    #[test]
+    fn an_edit_of_permissions_brings_back_none_that_a_command_has_taken() {
+        let line = "on ~* &* +@all (~a +get)";
+        for (by_command, edited, expected) in [
+            ("on ~a &* +@all", "on ~* &b +@all -keys (~a +get)", "on ~a &b +@all -keys"),
+            ("on ~* &* +@all -flushall", "on ~* &* +@all -keys (~a +get) (~b +get)", "on ~* &* +@all -flushall -keys"),
+            ("on ~a resetchannels db=1 -@all +get", "on ~b &b db=2 -@all +set", "on ~a resetchannels db=1 -@all +get"),
+        ] {
+            assert_eq!(merged(line, edited, &[line, by_command]), expected);
+        }
     }
 
     #[test]
@@ -179,9 +238,9 @@ mod tests {
     }
 
     #[test]
-    fn a_deleted_user_returns_only_with_a_new_password() {
+    fn no_edit_of_its_line_brings_back_a_deleted_user() {
         assert_eq!(merged("on #a ~x", "on #a ~y", &["on #a ~x", ""]), "");
-        assert_eq!(merged("on #a ~x", "on #a #b ~x", &["on #a ~x", ""]), "on #b ~x");
+        assert_eq!(merged("on #a ~x", "on #a #b ~x", &["on #a ~x", ""]), "");
     }
 
     #[test]
