@@ -166,6 +166,10 @@ fn an_edited_password_applies_to_all_nodes_and_an_unchanged_one_undoes_nothing()
     restart_with(&mut cluster, 0, "--requirepass", "");
     cluster.wait_for_log(0, "clients need the password of the cluster");
     wait_for_login(&cluster, "third");
+    // Nor does it bring back the revoked one when it gets that again. The new user shows that its edit has arrived.
+    cluster.set(0, "--user", "other on >own +@all");
+    restart_with(&mut cluster, 0, "--requirepass", "second");
+    check_logins(&cluster, &["other own", "default third"], &["default second"]);
 
     cluster.kill_all();
     (0..3).for_each(|node| cluster.set(node, "--requirepass", "fourth"));

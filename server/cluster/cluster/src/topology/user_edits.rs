@@ -120,10 +120,11 @@ impl Revocations {
     /// at the time of the earlier configuration.
     pub fn merge(&self, edit: UserEdit<'_>, count_seen: u64) -> String {
         let unseen = self.count.saturating_sub(count_seen) as usize;
-        let is_revoked = |grant: &str| {
+        let is_among_latest = |count: usize, grant: &str| {
             let wanted = digest(edit.name, grant);
-            self.digests.iter().rev().take(unseen).any(|digest| *digest == wanted)
+            self.digests.iter().rev().take(count).any(|digest| *digest == wanted)
         };
+        let is_revoked = |grant: &str| is_among_latest(unseen, grant);
         let [earlier, edited, present] = [edit.earlier, edit.edited, edit.present].map(UserParts::parse);
         if edit.present.is_empty() {
             let is_added = edit.earlier.is_empty() && !edited.grants().iter().any(|grant| is_revoked(grant));
@@ -133,8 +134,11 @@ impl Revocations {
         let is_gained =
             |password: &&str| !earlier.passwords.contains(password) && !present.passwords.contains(password);
         let gained = edited.passwords.iter().copied().filter(is_gained);
+        // Only a node that had the present passwords can roll back to an earlier one.
+        let relevant = if earlier.passwords == present.passwords { unseen } else { REVOCATIONS_MAX };
         // For a user that needs no password, any password is a restriction.
-        let (outdated, new): (Vec<&str>, Vec<&str>) = gained.partition(|password| !is_open && is_revoked(password));
+        let (outdated, new): (Vec<&str>, Vec<&str>) =
+            gained.partition(|password| !is_open && is_among_latest(relevant, password));
 
         let mut merged = present.clone();
         if !new.is_empty() {
@@ -151,10 +155,10 @@ impl Revocations {
         }
         for (kind, rules) in merged.permissions.iter_mut().enumerate() {
             let [before, after] = [&earlier.permissions[kind], &edited.permissions[kind]];
-            if after == before || after == rules || is_revoked(&edited.permission_grant(kind)) {
+            if after == before || after == rules {
                 continue;
             }
-            if rules == before {
+            if rules == before && !is_revoked(&earlier.permission_grant(kind)) {
                 rules.clone_from(after);
             } else if kind == PermissionKind::Commands as usize {
                 // The first rule is `+@all` or `-@all`, from which the others start.
@@ -200,8 +204,10 @@ mod tests {
     /// The user after an edit of its line. `history` has its versions in the cluster, from the time of the earlier line.
     fn merged(earlier: &str, edited: &str, history: &[&str]) -> String {
         let mut revocations = Revocations::default();
-        // What was revoked before the earlier line may be granted again.
-        revocations.note("app", edited, "");
+        // An edit that nothing has overtaken may be a rollback.
+        if history.len() == 1 {
+            revocations.note("app", edited, "");
+        }
         let count_seen = revocations.count();
         for pair in history.windows(2) {
             revocations.note("app", pair[0], pair[1]);
@@ -227,6 +233,23 @@ mod tests {
         ] {
             assert_eq!(merged(line, edited, &[line, by_command]), expected);
         }
+    }
+
+    #[test]
+    fn a_command_that_was_undone_still_counts() {
+        let history = ["on +@all -get", "on +@all -get +get", "on +@all -get"];
+        assert_eq!(merged(history[0], "on +@all -set", &history), "on +@all -get -set");
+        let history = ["on +@all", "on +@all -get", "on +@all"];
+        assert_eq!(merged(history[0], "on +@all -get", &history), "on +@all -get");
+    }
+
+    #[test]
+    fn a_node_that_lacked_the_password_rolls_nothing_back() {
+        let mut revocations = Revocations::default();
+        revocations.note("app", "on #a", "on #b");
+        let edit = UserEdit { name: "app", earlier: "on", edited: "on #a", present: "on #b" };
+        assert_eq!(revocations.merge(edit, revocations.count()), "on #b");
+        assert_eq!(revocations.merge(UserEdit { earlier: "on #b", ..edit }, revocations.count()), "on #a");
     }
 
     #[test]

@@ -112,9 +112,12 @@ fn edits_since(
         }
     }
     if let Some(hash) = configured.get(REQUIREPASS).filter(|hash| recorded.get(REQUIREPASS) != Some(hash)) {
-        // The edit only adds the password, so the old one stays valid during a rotation that has begun with `ACL SETUSER`.
         let present = edits.remove(DEFAULT).unwrap_or_else(|| rules_in(topology.users(), DEFAULT));
-        let edit = UserEdit { name: DEFAULT, earlier: "on", edited: &format!("on {hash}"), present: &present };
+        let edited = format!("on {hash}");
+        // A password that is valid already is no edit, so the old one stays during a rotation that began with `ACL SETUSER`.
+        let earlier =
+            if present.contains(hash) { edited.clone() } else { format!("on {}", rules_in(recorded, REQUIREPASS)) };
+        let edit = UserEdit { name: DEFAULT, earlier: &earlier, edited: &edited, present: &present };
         edits.insert(DEFAULT.to_owned(), merge(edit));
     }
     for name in recorded.keys() {
@@ -229,7 +232,7 @@ pub fn report_differences(engine: &Engine) {
         if !view.topology.users().get(name).is_some_and(is_same) {
             tracing::warn!(
                 "user '{name}' has another password or other rules in the cluster than in this node's configuration, and \
-                 the cluster's apply. To change them, use ACL SETUSER or ACL LOAD"
+                 the cluster's apply. ACL GETUSER shows them, and ACL SETUSER or ACL LOAD changes them"
             );
         }
     }
