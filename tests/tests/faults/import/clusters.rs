@@ -294,7 +294,8 @@ fn nodes_are_reached_by_host_name_if_the_cluster_prefers_that() {
 #[test]
 fn a_drain_of_the_target_is_no_foreign_writer() {
     const KEYS: usize = 3000;
-    let _permit = TestPermit::acquire(TestLoad::UnderLoad);
+    // Slots move at a low priority, so the drain would starve beside other busy tests.
+    let _permit = TestPermit::acquire(TestLoad::Measurement);
     let mut source = Node::start();
     let target = Cluster::start(3, &[("--cluster-replicas", "0")]);
     let mut importer = Importer::start(source.address(), target.address(0), "--follow --source-load 100%");
