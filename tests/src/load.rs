@@ -112,6 +112,30 @@ pub fn peak_bytes(process: u32) -> Option<u64> {
     status_bytes(process, "VmHWM:")
 }
 
+/// The peak resident memory of a process at one moment, for comparing later peaks with it.
+#[derive(Debug, Clone, Copy)]
+pub struct Peak {
+    process: u32,
+    bytes: u64,
+}
+
+impl Peak {
+    /// # Panics
+    ///
+    /// If the process has ended, or the system has no `/proc`.
+    pub fn of(process: u32) -> Peak {
+        Peak { process, bytes: peak_bytes(process).expect("/proc shows the process") }
+    }
+
+    /// The bytes by which the peak has risen since.
+    ///
+    /// A later reading can be lower, which is no growth: Linux reports the larger of the present size and a mark that it raises
+    /// only now and then, from approximate counters, and not when it reclaims pages.
+    pub fn growth(self) -> u64 {
+        Peak::of(self.process).bytes.saturating_sub(self.bytes)
+    }
+}
+
 fn status_bytes(process: u32, field: &str) -> Option<u64> {
     let status = std::fs::read_to_string(format!("/proc/{process}/status")).ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix(field))?;

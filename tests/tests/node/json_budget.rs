@@ -1,7 +1,7 @@
 //! A JSON command has one budget of work and memory, which ordinary requests never use up.
 
 use larder_tests::chain::{follow, settle};
-use larder_tests::load::peak_bytes;
+use larder_tests::load::Peak;
 use larder_tests::{Node, render};
 
 const TOO_MUCH_WORK: &str = "ERR the JSON path visits too many values; use a narrower path";
@@ -16,10 +16,6 @@ fn array(element: &str, count: usize) -> String {
 
 fn set(node: &mut Node, key: &str, text: &str) {
     assert_eq!(render(&node.call_words(&["JSON.SET", key, "$", text])), "OK");
-}
-
-fn peak(node: &Node) -> u64 {
-    peak_bytes(node.process_id()).unwrap()
 }
 
 /// A node with 100 nested arrays in `deep`, and 10,000 rows in `users`.
@@ -98,14 +94,14 @@ fn texts_and_paths_take_bounded_memory() {
     node.check("ACL SETUSER u on nopass ~* +@read max-reply-memory=2mb", "OK");
     let mut limited = node.connect();
     limited.check("AUTH u x", "OK");
-    let before = peak(&node);
+    let peak = Peak::of(node.process_id());
     limited.check_matches(&indented, "*exceeds max-reply-memory*");
-    assert!(peak(&node) - before < 20 << 20);
+    assert!(peak.growth() < 20 << 20);
     node.check(&indented, TOO_MUCH_MEMORY);
     let paths = (0..40).map(|last| format!("$[?{}{last}]", "@||".repeat(30_000))).collect::<Vec<_>>().join(" ");
     node.check(&format!("JSON.GET missing {paths}"), "nil");
     node.check(&format!("JSON.GET deep {paths}"), TOO_MUCH_MEMORY);
-    assert!(peak(&node) - before < 200 << 20);
+    assert!(peak.growth() < 200 << 20);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! A node stays within `maxmemory` under any writes, and releases the memory of deleted keys.
 
 use larder_client::resp::Reply;
-use larder_tests::load::{peak_bytes, requests, resident_bytes};
+use larder_tests::load::{Peak, peak_bytes, requests, resident_bytes};
 use larder_tests::{Node, TestClient, wait_until};
 
 const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
@@ -187,13 +187,13 @@ fn large_values_fit_under_a_limit() {
 fn a_large_value_is_not_copied() {
     const LEN: u64 = 100 << 20;
     let mut node = start("0", "noeviction");
-    let before = peak_bytes(node.process_id()).expect("Linux has /proc");
+    let peak = Peak::of(node.process_id());
     let value = vec![b'x'; LEN as usize];
     assert_eq!(node.call_words(&[&b"SET"[..], b"k", &value]), Reply::Simple("OK".into()));
-    let grown = peak_bytes(node.process_id()).unwrap_or(0) - before;
+    let grown = peak.growth();
     assert!(grown < LEN + LEN / 10, "SET of {LEN} bytes took {grown}");
     assert!(node.call("GET k").as_bytes() == Some(&value[..]));
-    let grown = peak_bytes(node.process_id()).unwrap_or(0) - before;
+    let grown = peak.growth();
     assert!(grown < LEN + LEN / 10, "with GET it took {grown}");
 }
 

@@ -1,15 +1,11 @@
 //! Limits act while a reply is built, so a small request cannot make the node allocate much.
 
-use larder_tests::load::peak_bytes;
+use larder_tests::load::Peak;
 use larder_tests::memcached::MemcachedClient;
 use larder_tests::{Node, TestClient, free_address, wait_until};
 
 /// Far less than the replies below, which have hundreds of megabytes.
 const GROWTH_MAX: u64 = 40 << 20;
-
-fn peak(node: &Node) -> u64 {
-    peak_bytes(node.process_id()).unwrap()
-}
 
 /// A node with a value of a megabyte, and one below a kilobyte, in each type.
 fn filled(flags: &[(&str, &str)]) -> Node {
@@ -85,14 +81,14 @@ fn check_refused(client: &mut TestClient, lines: &[String], setting: &str) {
 fn no_reply_grows_far_beyond_the_limit_of_its_user() {
     let mut node = filled(&[]);
     node.check("ACL SETUSER u on nopass ~* +@all max-reply-memory=2mb", "OK");
-    let before = peak(&node);
+    let peak = Peak::of(node.process_id());
     for lines in amplifying_requests() {
         let shown = lines[lines.len() / 2].chars().take(50).collect::<String>();
         println!("{shown}");
         let mut client = node.connect();
         client.check("AUTH u x", "OK");
         check_refused(&mut client, &lines, "max-reply-memory");
-        let growth = peak(&node) - before;
+        let growth = peak.growth();
         assert!(growth < GROWTH_MAX, "{shown}: the peak has grown by {growth} bytes");
     }
     // The element passes through the reply.
@@ -107,11 +103,11 @@ fn the_reply_to_a_blocked_command_is_limited() {
     client.check("AUTH u x", "OK");
     client.send(&format!("XREAD BLOCK 0 STREAMS{}{}", " x".repeat(300), " 0".repeat(300)));
     wait_until("it waits", || node.info_number("blocked_clients") == 1);
-    let before = peak(&node);
+    let peak = Peak::of(node.process_id());
     node.call_words(&["XADD", "x", "1", "f", "x".repeat(1_000_000).as_str()]);
     client.expect("ERR the command has run, but its reply exceeds max-reply-memory; ask for less at once");
     client.expect_closed();
-    assert!(peak(&node) - before < GROWTH_MAX);
+    assert!(peak.growth() < GROWTH_MAX);
 }
 
 #[test]
@@ -123,9 +119,9 @@ fn the_limits_of_connections_act_in_the_same_way() {
     ] {
         let mut node = filled(&[]);
         node.check(&format!("CONFIG SET {setting} '{value}'"), "OK");
-        let before = peak(&node);
+        let peak = Peak::of(node.process_id());
         check_refused(&mut node.connect(), &request, setting);
-        assert!(peak(&node) - before < GROWTH_MAX);
+        assert!(peak.growth() < GROWTH_MAX);
         assert_eq!(node.info_number(counter), 1);
     }
 }
@@ -152,11 +148,11 @@ fn the_largest_clients_are_closed_when_all_together_take_too_much() {
 fn a_pipeline_that_is_not_read_stops_at_the_limit_of_all_clients() {
     let mut node = filled(&[]);
     node.check("CONFIG SET maxmemory-clients 5mb", "OK");
-    let before = peak(&node);
+    let peak = Peak::of(node.process_id());
     let mut client = node.connect();
     client.send_raw("HGET h:big f\r\n".repeat(300));
     wait_until("it is closed", || node.info_number("evicted_clients") == 1);
-    assert!(peak(&node) - before < GROWTH_MAX);
+    assert!(peak.growth() < GROWTH_MAX);
 }
 
 #[test]
@@ -172,11 +168,11 @@ fn unread_replies_share_their_long_strings() {
     // Others get the stale value while this connection has the lease.
     node.check("GET ruled:stale", "nil");
     node.check("RPUSH keys plain", "1");
-    let before = peak(&node);
+    let peak = Peak::of(node.process_id());
     let check_growth = |node: &mut Node, line: &str| {
         wait_until("all have run", || node.int("EXISTS done") == 1);
         node.check("DEL done", "1");
-        assert!(peak(node) - before < GROWTH_MAX, "{line}");
+        assert!(peak.growth() < GROWTH_MAX, "{line}");
     };
     let reads = [
         "GET plain",
@@ -208,13 +204,13 @@ fn unread_replies_share_their_long_strings() {
 #[test]
 fn a_result_that_is_stored_or_passed_to_a_script_is_limited_too() {
     let mut node = filled(&[("--maxmemory", "32mb")]);
-    let before = peak(&node);
+    let peak = Peak::of(node.process_id());
     node.check_matches(&format!("SORT l:big ALPHA{} STORE sorted", " GET #".repeat(600)), "OOM *");
     node.check("EXISTS sorted big", "1");
-    assert!(peak(&node) - before < 2 * GROWTH_MAX);
+    assert!(peak.growth() < 2 * GROWTH_MAX);
     let script = format!("EVAL 'return #redis.call(\"mget\", unpack(KEYS))' 2000{}", " big".repeat(2000));
     node.check_matches(&script, "ERR the command has run, but its reply exceeds the memory of a script*");
-    assert!(peak(&node) - before < 500 << 20);
+    assert!(peak.growth() < 500 << 20);
 }
 
 #[test]
@@ -222,7 +218,7 @@ fn sort_copies_a_long_weight_once() {
     let mut node = Node::start();
     node.call_words(&["MSET", "w1", &"b".repeat(1_000_000), "w2", &"a".repeat(1_000_000)]);
     node.call(&format!("RPUSH l{}", " 1 2".repeat(100)));
-    let before = peak(&node);
+    let peak = Peak::of(node.process_id());
     node.check("SORT_RO l BY w* ALPHA LIMIT 99 2", r#"["2", "1"]"#);
-    assert!(peak(&node) - before < GROWTH_MAX);
+    assert!(peak.growth() < GROWTH_MAX);
 }

@@ -2,7 +2,7 @@
 
 use crate::cluster::side_by_side;
 use larder_tests::cluster::Cluster;
-use larder_tests::load::peak_bytes;
+use larder_tests::load::Peak;
 
 #[test]
 fn a_user_is_the_same_on_all_nodes() {
@@ -166,8 +166,7 @@ fn permissions_and_limits_hold_through_every_node() {
     cluster
         .wait_until("both have the user", |cluster| (0..2).all(|node| cluster.client(node).text("AUTH u x") == "OK"));
     cluster.client(0).call_words(&["SET", "a:big", &"x".repeat(1_000_000)]);
-    let peaks = || [0, 1].map(|node| peak_bytes(cluster.process_id(node)).unwrap());
-    let before = peaks();
+    let peaks = [0, 1].map(|node| Peak::of(cluster.process_id(node)));
     for node in 0..2 {
         let mut user = cluster.client(node);
         user.check("AUTH u x", "OK");
@@ -178,7 +177,8 @@ fn permissions_and_limits_hold_through_every_node() {
         ["OK", "QUEUED", "QUEUED", "[OK, OK]", "x", "OK"].into_iter().for_each(|reply| user.expect(reply));
         user.check_matches(&format!("MGET{}", " a:big".repeat(300)), "ERR * exceeds max-reply-memory*");
     }
-    assert!(peaks().into_iter().zip(before).all(|(peak, before)| peak - before < 40 << 20), "{before:?} {:?}", peaks());
+    let growths = peaks.map(Peak::growth);
+    assert!(growths.iter().all(|&growth| growth < 40 << 20), "the peaks have grown by {growths:?} bytes");
 }
 
 #[test]
@@ -205,11 +205,10 @@ fn replies_to_a_forwarded_pipeline_do_not_pile_up_at_their_node() {
     let owner = cluster.primary_of("h");
     let mut direct = cluster.client(owner);
     direct.call_words(&["HSET", "h", "f", "x".repeat(1_000_000).as_str()]);
-    let peak = || peak_bytes(cluster.process_id(owner)).unwrap();
-    let before = peak();
+    let peak = Peak::of(cluster.process_id(owner));
     let mut client = cluster.client(1 - owner);
     client.send_raw("HGET h f\r\n".repeat(200) + "HSET h done 1\r\n");
     cluster.wait_until("all have run", |_| direct.int("HEXISTS h done") == 1);
-    let growth = peak() - before;
+    let growth = peak.growth();
     assert!(growth < 40 << 20, "the peak has grown by {growth} bytes");
 }
