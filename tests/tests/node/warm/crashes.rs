@@ -6,6 +6,7 @@ use larder_tests::{Launch, Node, TestClient, wait_until};
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use std::time::{Duration, UNIX_EPOCH};
 
 pub(super) const SAVES: [(&str, &str); 1] = [("--save", "3600 1")];
 
@@ -122,7 +123,14 @@ fn saved_rules_say_which_keys_are_cached() {
 #[test]
 fn a_reboot_costs_only_cached_keys() {
     let home = Launch::new();
-    let node = with_changes(home.folder());
+    let mut node = start(home.folder(), &SAVES);
+    write_data(&mut node);
+    node.check("SAVE", "OK");
+    // The next start goes through a list only if it is of a later second than the snapshot.
+    let saved = Duration::from_secs(node.int("LASTSAVE") as u64);
+    wait_until("that second is over", || UNIX_EPOCH.elapsed().unwrap() >= saved + Duration::from_secs(1));
+    node.check_matches("CACHE.WARM NOW", "*\"list-status\", \"ok\"*");
+    change_data(&mut node);
     remove_segment(&node);
     kill(node);
     // The second start has marks again, but they begin too late.

@@ -84,13 +84,14 @@ pub enum EntryAge {
 impl FileChanges {
     pub fn age_of(&self, db: usize, entry: &RdbEntry, metadata: &EntryMetadata) -> EntryAge {
         let is_string = matches!(entry.value, RdbValue::String(_));
-        if self.lane.has_database(db)
+        // A doubtful lane also has the marks of keys that a preload has skipped, which did not change.
+        if self.trust == MarkTrust::Doubtful {
+            EntryAge::Unproven
+        } else if self.lane.has_database(db)
             || self.lane.has_key(db, &entry.key)
             || self.lane.has_group_of(db, &entry.key, &metadata.labels.tags, is_string)
         {
             EntryAge::Outdated
-        } else if self.trust == MarkTrust::Doubtful {
-            EntryAge::Unproven
         } else {
             EntryAge::Current
         }
