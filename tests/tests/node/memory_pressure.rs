@@ -126,6 +126,7 @@ fn values_among_scripts_and_ttls_keep_most_of_the_memory() {
         return;
     }
     let (mut node, admin) = start_with_admin_port(&[("--maxmemory", "64mb"), ("--workers", "1")]);
+    node.check("CONFIG SET maxmemory-policy allkeys-larder", "OK");
     for len in [1_400, 900, 600, 420, 300] {
         let value = "v".repeat(len);
         let keys: Vec<String> = (0..LIMIT / len / 2).map(|number| format!("{len}:{number}")).collect();
