@@ -87,7 +87,8 @@ async def play_all(scenarios: list[Scenario], options: argparse.Namespace) -> li
                 is_for_pair = first == second or scenario.get("between_languages")
                 if not (is_for_pair and {*scenario.get("needs", [])} <= {*CLIENTS[first].has}):
                     continue
-                for kind in scenario.get("servers", ["node"]):
+                kinds = scenario.get("servers", ["node"])
+                for kind in kinds[:1] if options.first_server else kinds:
                     start = time.monotonic()
                     failure = await play(scenario, kind, pair, options)
                     client = first if first == second else "between languages"
@@ -110,6 +111,7 @@ def main() -> None:
     parser.add_argument("redis", type=Path)
     parser.add_argument("--clients", nargs="+", choices=[*CLIENTS, "all"], default=ONE_OF_EACH)
     parser.add_argument("--only", default="", help="a part of the scenarios' names")
+    parser.add_argument("--first-server", action="store_true", help="play each scenario on its first server alone")
     parser.add_argument("--json", action="store_true", help="print each result")
     options = parser.parse_args()
     if "all" in options.clients:

@@ -32,6 +32,7 @@ enum Event {
 }
 
 #[test]
+#[ignore = "a variation; tests/long runs it"]
 fn three_nodes_without_replicas_protect_the_database_through_any_event() {
     let _permit = under_load();
     for seed in seeds(1) {

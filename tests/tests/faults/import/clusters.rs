@@ -241,6 +241,7 @@ fn writes_that_a_failover_of_the_target_loses_are_copied_again() {
 }
 
 #[test]
+#[ignore = "a variation; tests/long runs it"]
 fn slot_moves_and_libraries_of_the_target_are_no_foreign_writes() {
     let _permit = TestPermit::acquire(TestLoad::UnderLoad);
     let mut source = Node::start();

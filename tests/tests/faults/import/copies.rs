@@ -32,7 +32,7 @@ fn larder_follows_redis_8() {
 }
 
 #[test]
-#[cfg_attr(missing = "valkey-server", ignore = "needs valkey-server")]
+#[ignore = "a variation; tests/long runs it"]
 fn larder_follows_valkey() {
     follows_all_writes(Node::valkey(&[]), Node::start());
 }
