@@ -66,10 +66,19 @@ fn segment_exists(id: i32) -> bool {
     segments.lines().any(|line| line.split_whitespace().nth(1).is_some_and(|word| word.parse() == Ok(id)))
 }
 
-/// Makes the marks of a node end with it, as a reboot does.
+/// Makes the marks of a node end with it.
 fn remove_segment(node: &Node) {
     // SAFETY: this command ignores the pointer.
     assert_eq!(unsafe { libc::shmctl(segment_of(node), libc::IPC_RMID, std::ptr::null_mut()) }, 0);
+}
+
+/// Ends a node and its marks, as a reboot does.
+fn reboot(node: Node) {
+    let segment = segment_of(&node);
+    remove_segment(&node);
+    kill(node);
+    // A node that is starting may be looking at it.
+    wait_until("the segment is freed", || !segment_exists(segment));
 }
 
 fn copy_folder(from: &Path) -> Launch {
@@ -131,8 +140,7 @@ fn a_reboot_costs_only_cached_keys() {
     wait_until("that second is over", || UNIX_EPOCH.elapsed().unwrap() >= saved + Duration::from_secs(1));
     node.check_matches("CACHE.WARM NOW", "*\"list-status\", \"ok\"*");
     change_data(&mut node);
-    remove_segment(&node);
-    kill(node);
+    reboot(node);
     // The second start has marks again, but they begin too late.
     kill(restart(home.folder()));
     let mut node = restart(home.folder());
@@ -191,9 +199,10 @@ fn older_marks_that_are_put_back_prove_nothing() {
         let mut node = restart(home.folder());
         change_data(&mut node);
         if reboots {
-            remove_segment(&node);
+            reboot(node);
+        } else {
+            kill(node);
         }
-        kill(node);
         fs::write(&path, older).unwrap();
         check_data(&mut restart(home.folder()), false);
     }
