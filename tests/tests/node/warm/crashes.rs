@@ -77,7 +77,7 @@ fn reboot(node: Node) {
     let segment = segment_of(&node);
     remove_segment(&node);
     kill(node);
-    // A node that is starting may be looking at it.
+    // A starting node of another test may still have the segment attached.
     wait_until("the segment is freed", || !segment_exists(segment));
 }
 
@@ -135,7 +135,7 @@ fn a_reboot_costs_only_cached_keys() {
     let mut node = start(home.folder(), &SAVES);
     write_data(&mut node);
     node.check("SAVE", "OK");
-    // The next start goes through a list only if it is of a later second than the snapshot.
+    // After a reboot, the list is read only if it was written in a later second than the snapshot.
     let saved = Duration::from_secs(node.int("LASTSAVE") as u64);
     wait_until("that second is over", || UNIX_EPOCH.elapsed().unwrap() >= saved + Duration::from_secs(1));
     node.check_matches("CACHE.WARM NOW", "*\"list-status\", \"ok\"*");
@@ -249,7 +249,7 @@ fn shared_memory_ends_with_a_stop_or_with_the_folder() {
     let node = start(home.folder(), &[]);
     let stopped = segment_of(&node);
     stop(node);
-    // A node that is starting may be looking at it.
+    // A starting node of another test may still have the segment attached.
     wait_until("the stop has freed the segment", || !segment_exists(stopped));
     let node = start(home.folder(), &[]);
     let killed = segment_of(&node);

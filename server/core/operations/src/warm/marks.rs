@@ -84,7 +84,7 @@ pub enum EntryAge {
 impl FileChanges {
     pub fn age_of(&self, db: usize, entry: &RdbEntry, metadata: &EntryMetadata) -> EntryAge {
         let is_string = matches!(entry.value, RdbValue::String(_));
-        // A doubtful lane also has the marks of keys that a preload has skipped, which did not change.
+        // Trust is checked first, because a preload marks every key that it skips for lack of proof, changed or not.
         if self.trust == MarkTrust::Doubtful {
             EntryAge::Unproven
         } else if self.lane.has_database(db)
