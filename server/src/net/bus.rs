@@ -25,7 +25,7 @@ use larder_cluster::control_plane::{ControlError, ControlOutput, ControlPlane, C
 use larder_cluster::id::Id;
 use larder_cluster::identity::NodeIdentity;
 use larder_cluster::join_request::NodeProfile;
-use larder_cluster::joining::{JoinAttempt, JoinStep};
+use larder_cluster::joining::{FounderState, JoinAttempt, JoinStep};
 use larder_cluster::orchestrator::OrchestratorSettings;
 use larder_cluster::slot_ranges::SlotRanges;
 use larder_cluster::topology::{ChangeError, NodeFacts, Topology, TopologyChange};
@@ -414,11 +414,23 @@ impl Bus {
         if let MembershipState::Joining(attempt) = &mut self.membership {
             attempt.peer_seen(peer.node, peer.cluster);
         }
+        self.note_seed_dialed(
+            direction,
+            if peer.cluster.is_some() { FounderState::Member } else { FounderState::Free },
+        );
         // Messages may also wait for the next dial of a node that has connected by itself.
         queued.extend(
             self.dials.get_mut(&DialTarget::Node(peer.node)).into_iter().flat_map(|dial| dial.queued.drain(..)),
         );
         queued.into_iter().for_each(|message| self.send(peer.node, message));
+    }
+
+    fn note_seed_dialed(&mut self, direction: LinkDirection, found: FounderState) {
+        if let LinkDirection::To(DialTarget::Seed(index)) = direction
+            && let MembershipState::Joining(attempt) = &mut self.membership
+        {
+            attempt.seed_dialed(index, found);
+        }
     }
 
     /// Closes all links, also those that are still in their handshake. A peer knows this node's cluster from the
@@ -453,6 +465,8 @@ impl Bus {
             None => {
                 self.finish_attempt(direction, REDIAL_DELAY);
                 self.note_failure(direction, &why);
+                let hangs = matches!(why, LinkCloseReason::Silent);
+                self.note_seed_dialed(direction, if hangs { FounderState::Unknown } else { FounderState::Absent });
                 if let (LinkDirection::To(DialTarget::Node(id)), MembershipState::Joined(control)) =
                     (direction, &mut self.membership)
                 {

@@ -3,9 +3,9 @@
 //! A node asks the members that it knows, one after the other, until one of them lets it join.
 //!
 //! The nodes that found a cluster together share a list of themselves (`cluster-nodes`). Only the first node of the
-//! list founds the cluster, once it has connected to a majority of the list and none of them is a member of a
-//! cluster. All others join. So a node that comes back with an empty data folder finds the existing cluster and never
-//! founds a second one.
+//! list founds the cluster, and all others join. It does so once it has reached a majority of the list, has then failed to
+//! reach each of the rest, and knows no member of a cluster. So nodes that come back with empty data folders found no second
+//! cluster while a node of the list runs in the first.
 
 use super::bus::ChangeOutcome;
 use super::id::Id;
@@ -29,6 +29,8 @@ pub struct JoinAttempt {
     founder_position: Option<(u64, usize)>,
     /// The connected nodes and the cluster of each.
     peers: BTreeMap<Id, Option<Id>>,
+    /// The other nodes of `cluster-nodes`, in its order.
+    founders: Vec<FounderState>,
     /// The member that was asked, and the deadline for its answer.
     asked: Option<(Id, Duration)>,
     not_before: Duration,
@@ -36,6 +38,19 @@ pub struct JoinAttempt {
     joined: Option<(Id, u64)>,
     /// The reason of the last rejection.
     rejection: Option<String>,
+}
+
+/// What dialing another founder has shown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FounderState {
+    /// It has not been dialed yet, or hangs.
+    Unknown,
+    /// It runs, and has no cluster.
+    Free,
+    /// It belongs to a cluster. That holds while it is down.
+    Member,
+    /// It cannot be reached.
+    Absent,
 }
 
 /// The next step of a node that is joining.
@@ -57,12 +72,21 @@ pub enum JoinStep {
 }
 
 impl JoinAttempt {
-    /// Starts joining. `place` is the position of this node in `cluster-nodes`, counted from
-    /// 1, and the length of that list.
+    /// Starts joining. `founder_position` is the position of this node in `cluster-nodes`, counted from 1, and the length of
+    /// that list.
     pub fn new(me: Id, facts: NodeFacts, founder_position: Option<(u64, usize)>) -> JoinAttempt {
-        let peers = BTreeMap::new();
-        let (asked, last, joined, rejection) = (None, None, None, None);
-        JoinAttempt { me, facts, founder_position, peers, asked, not_before: Duration::ZERO, last, joined, rejection }
+        JoinAttempt {
+            me,
+            facts,
+            founder_position,
+            peers: BTreeMap::new(),
+            founders: vec![FounderState::Unknown; founder_position.map_or(0, |(_, nodes)| nodes - 1)],
+            asked: None,
+            not_before: Duration::ZERO,
+            last: None,
+            joined: None,
+            rejection: None,
+        }
     }
 
     /// Continues after a cluster has already accepted this node, under this number.
@@ -73,6 +97,26 @@ impl JoinAttempt {
     /// A connection to a node has been established. `cluster` is the cluster of that node, if it has one.
     pub fn peer_seen(&mut self, node: Id, cluster: Option<Id>) {
         self.peers.insert(node, cluster);
+    }
+
+    /// A dial of a configured address has ended. The other founders are the first addresses.
+    pub fn seed_dialed(&mut self, index: usize, found: FounderState) {
+        let Some(&before) = self.founders.get(index) else { return };
+        if before == found || before == FounderState::Member && found != FounderState::Free {
+            return;
+        }
+        self.founders[index] = found;
+        if found == FounderState::Free {
+            // Founders often start together, so those that were absent are dialed once more.
+            for founder in self.founders.iter_mut().filter(|founder| **founder == FounderState::Absent) {
+                *founder = FounderState::Unknown;
+            }
+        }
+    }
+
+    /// The founders that run without a cluster, with this node.
+    fn free_founders(&self) -> usize {
+        1 + self.founders.iter().filter(|founder| **founder == FounderState::Free).count()
     }
 
     /// The connection to a node was closed.
@@ -110,10 +154,13 @@ impl JoinAttempt {
             return "the cluster has not let it join yet".to_owned();
         }
         match self.founder_position {
+            Some((1, nodes)) if 2 * self.free_founders() > nodes => {
+                "a node in cluster-nodes may have a cluster already, and does not answer".to_owned()
+            }
             Some((1, nodes)) => format!(
                 "it creates the cluster once {} of the {nodes} nodes in cluster-nodes are connected; {} so far",
                 nodes / 2 + 1,
-                self.peers.len() + 1
+                self.free_founders()
             ),
             Some(_) => "the first node in cluster-nodes has not created the cluster yet".to_owned(),
             None => "none of the nodes in `join` belongs to a cluster yet".to_owned(),
@@ -130,9 +177,10 @@ impl JoinAttempt {
         }
         let members: Vec<Id> = self.peers.iter().filter(|(_, cluster)| cluster.is_some()).map(|(id, _)| *id).collect();
         if members.is_empty() {
-            let is_majority = |nodes: usize| 2 * (self.peers.len() + 1) > nodes;
+            let may_found =
+                self.founders.iter().all(|state| matches!(state, FounderState::Free | FounderState::Absent));
             return match self.founder_position {
-                Some((1, nodes)) if is_majority(nodes) => JoinStep::Found,
+                Some((1, nodes)) if may_found && 2 * self.free_founders() > nodes => JoinStep::Found,
                 _ => JoinStep::Wait,
             };
         }
@@ -176,6 +224,12 @@ mod tests {
         )
     }
 
+    /// Connects to another founder, whose id is its index plus 2.
+    fn reach(attempt: &mut JoinAttempt, index: u8, cluster: Option<Id>) {
+        attempt.peer_seen(id(index + 2), cluster);
+        attempt.seed_dialed(index.into(), if cluster.is_some() { FounderState::Member } else { FounderState::Free });
+    }
+
     fn asked(next: JoinStep) -> Id {
         match next {
             JoinStep::Ask { node, .. } => node,
@@ -187,21 +241,49 @@ mod tests {
     fn the_first_node_founds_the_cluster_once_a_majority_is_connected() {
         let mut first = attempt(Some((1, 3)));
         assert_eq!(first.next(s(0)), JoinStep::Wait);
-        first.peer_seen(id(2), None);
+        reach(&mut first, 0, None);
+        first.seed_dialed(1, FounderState::Absent);
         assert_eq!(first.next(s(0)), JoinStep::Found);
         first.peer_gone(id(2));
+        first.seed_dialed(0, FounderState::Absent);
         assert_eq!(first.next(s(0)), JoinStep::Wait);
         assert_eq!(attempt(Some((1, 1))).next(s(0)), JoinStep::Found);
         let mut second = attempt(Some((2, 3)));
-        second.peer_seen(id(1), None);
-        second.peer_seen(id(3), None);
+        reach(&mut second, 0, None);
+        reach(&mut second, 1, None);
         assert_eq!(second.next(s(0)), JoinStep::Wait);
+    }
+
+    #[test]
+    fn emptied_founders_found_nothing_before_they_have_asked_the_others() {
+        let mut first = attempt(Some((1, 3)));
+        first.seed_dialed(1, FounderState::Absent);
+        reach(&mut first, 0, None);
+        assert_eq!(first.next(s(0)), JoinStep::Wait);
+        reach(&mut first, 1, Some(CLUSTER));
+        assert_eq!(asked(first.next(s(0))), id(3));
+
+        first.peer_gone(id(3));
+        first.seed_dialed(1, FounderState::Absent);
+        assert_eq!(first.next(s(0)), JoinStep::Wait, "the member may only be restarting");
+        reach(&mut first, 1, None);
+        assert_eq!(first.next(s(0)), JoinStep::Found);
+    }
+
+    #[test]
+    fn nodes_that_want_to_join_are_no_majority_of_founders() {
+        let mut first = attempt(Some((1, 3)));
+        first.peer_seen(id(8), None);
+        first.seed_dialed(2, FounderState::Free);
+        first.seed_dialed(0, FounderState::Absent);
+        first.seed_dialed(1, FounderState::Absent);
+        assert_eq!(first.next(s(0)), JoinStep::Wait);
     }
 
     #[test]
     fn the_wait_reason_is_described() {
         let mut first = attempt(Some((1, 4)));
-        first.peer_seen(id(2), None);
+        reach(&mut first, 0, None);
         assert_eq!(
             first.waiting_for(),
             "it creates the cluster once 3 of the 4 nodes in cluster-nodes are connected; 2 so far"

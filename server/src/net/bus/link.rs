@@ -90,6 +90,8 @@ pub enum LinkCloseReason {
     Unreachable(String),
     /// Nothing listens at the address, so the peer's process has ended.
     Refused,
+    /// The peer has accepted the connection but does not answer, so its process exists and hangs.
+    Silent,
     /// An error that is always logged.
     Failed(String),
 }
@@ -161,9 +163,8 @@ fn reason(error: &io::Error) -> String {
 
 /// Runs a link from the handshake until it closes.
 async fn run(mut setup: LinkSetup, mut stream: Transport) {
-    let silent = |_| Err(LinkCloseReason::Unreachable("accepts connections but does not answer".to_owned()));
     let outcome = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake(&setup, &mut stream)).await;
-    let verified = match outcome.unwrap_or_else(silent) {
+    let verified = match outcome.unwrap_or(Err(LinkCloseReason::Silent)) {
         Ok(verified) => verified,
         Err(why) => return report_closed(setup, why).await,
     };

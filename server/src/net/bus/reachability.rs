@@ -71,6 +71,7 @@ impl Bus {
         let why = match why {
             LinkCloseReason::Closed => return,
             LinkCloseReason::Refused => "nothing is listening there",
+            LinkCloseReason::Silent => "accepts connections but does not answer",
             LinkCloseReason::Unreachable(why) | LinkCloseReason::Failed(why) => why,
         };
         if let Some(dial) = self.dials.get_mut(&target) {
