@@ -31,6 +31,16 @@ impl NodeError {
         let reply = String::from_utf8_lossy(reply).trim_end().to_owned();
         NodeError::Refused { address: address.to_owned(), request, reply }
     }
+
+    /// Whether the node has answered `LOADING`. For a command that works while data loads, it has not joined a cluster then.
+    pub fn is_loading(&self) -> bool {
+        match self {
+            NodeError::Refused { reply, .. } | NodeError::Connect(ConnectError::Login { reply, .. }) => {
+                reply.starts_with("LOADING ")
+            }
+            _ => false,
+        }
+    }
 }
 
 fn refusal_text(reply: &str) -> String {

@@ -265,7 +265,7 @@ fn parse(reply: &str) -> Result<Value, AdminError> {
 /// the command is alive, so that is an error.
 fn query(address: &str, job: &ClusterCommand) -> Result<Option<Value>, AdminError> {
     let reply = AdminConnection::open(address, job).and_then(|mut node| match node.call(PREVIEW) {
-        // It has an earlier version, or has not joined a cluster.
+        // It has an earlier version.
         Err(AdminError::Node(NodeError::Refused { reply, .. })) if reply.starts_with("ERR ") => {
             node.call(&["CLUSTER", "TOPOLOGY"])
         }
@@ -273,6 +273,7 @@ fn query(address: &str, job: &ClusterCommand) -> Result<Option<Value>, AdminErro
     });
     match reply {
         Ok(reply) => parse(&reply).map(Some),
+        Err(AdminError::Node(error)) if error.is_loading() => Ok(None),
         Err(
             AdminError::Node(
                 NodeError::Connect(ConnectError::Unreachable { .. } | ConnectError::Handshake { .. })

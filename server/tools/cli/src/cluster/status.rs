@@ -108,6 +108,8 @@ fn probe(node: &NodeStatus, job: &ClusterCommand) -> ProbeResult {
     };
     match ask() {
         Ok(result) => result,
+        // A node that has lost its folder waits to join at the member's address.
+        Err(AdminError::Node(error)) if error.is_loading() => ProbeResult::Silent,
         Err(AdminError::Node(NodeError::Connect(ConnectError::Unreachable { .. }) | NodeError::Connection { .. })) => {
             ProbeResult::Silent
         }
