@@ -34,9 +34,8 @@ pub use change::{ChangeError, TopologyChange};
 pub use codec::{decode_change, encode_change};
 use larder_wire::slot::Slot;
 use std::collections::{BTreeMap, BTreeSet};
-use user_edits::Revocations;
 pub use user_edits::UserEdit;
-pub use users::UserRules;
+pub use users::{DEFAULT_USER_NAME, REQUIREPASS, UserRules};
 pub(crate) use users::{read_users, write_users};
 
 /// The maximum number of nodes in a cluster.
@@ -81,11 +80,10 @@ pub struct Topology {
     rules: BTreeMap<String, String>,
     /// An empty text stands for a deleted user.
     users: UserRules,
-    /// The users in the configurations of the nodes, each set with the nodes that have it. Each node has the count of
-    /// `revocations` at which it recorded the set.
-    user_configurations: BTreeMap<UserRules, BTreeMap<Id, u64>>,
-    /// Empty while there are no `user_configurations`.
-    revocations: Revocations,
+    /// The users in the configurations of the nodes, each set with the nodes that have it.
+    user_configurations: BTreeMap<UserRules, BTreeSet<Id>>,
+    /// Each user as the last edit of any configuration has it. Empty while there are no `user_configurations`.
+    last_edited_users: UserRules,
     abandonment: AbandonmentState,
     /// `None` up to [`ProtocolVersion::MARKED_MAX`], so that builds without this field can read the topology.
     version: Option<ProtocolVersion>,
@@ -227,7 +225,7 @@ impl Default for Topology {
             rules: BTreeMap::new(),
             users: BTreeMap::new(),
             user_configurations: BTreeMap::new(),
-            revocations: Revocations::default(),
+            last_edited_users: UserRules::new(),
             abandonment: AbandonmentState::default(),
             version: None,
             next_node: 1,

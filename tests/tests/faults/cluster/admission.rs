@@ -289,18 +289,77 @@ fn a_file_that_a_node_reads_late_undoes_no_revocation() {
     let mut admin = cluster.client(0);
     admin.check_all(&["ACL LOAD", "ACL SETUSER app resetpass >third", "ACL SETUSER two <a -flushall"], "OK");
     admin.check("ACL DELUSER guest", "1");
-    let edited =
-        fs::read_to_string(&file).unwrap().replace("-keys", "-keys -dbsize").replace(">guest", ">guest >other");
+    let edited = fs::read_to_string(&file).unwrap().replace(" +@all", " ~new:* +@all");
     fs::write(&file, edited).unwrap();
     restart_with_file(&mut cluster, 1, &file);
-    check_logins(
-        &cluster,
-        &["app third", "two b", "two c"],
-        &["app one", "app second", "two a", "guest guest", "guest other"],
-    );
-    for denied in ["FLUSHALL", "KEYS *", "DBSIZE"] {
-        log_in(&cluster, 2, "two b").check_matches(denied, "NOPERM *");
+    check_logins(&cluster, &["app third", "two b", "two c"], &["app one", "app second", "two a", "guest guest"]);
+    let mut user = log_in(&cluster, 2, "two b");
+    for denied in ["FLUSHALL", "KEYS *"] {
+        user.check_matches(denied, "NOPERM *");
     }
+    cluster.client(2).check("ACL DRYRUN two GET new:1", "OK");
+}
+
+#[test]
+fn an_edit_narrows_what_a_command_has_changed_and_counts_once() {
+    let _permit = side_by_side();
+    let (mut cluster, file) = with_aclfile("user app on >one >two ~a:* ~b:* &a &b +get +set +publish\n");
+    cluster.client(0).check("ACL SETUSER app >three ~c:* &c +strlen", "OK");
+    fs::write(&file, "user app on >one ~a:* &a +get +publish\n").unwrap();
+    restart_with_file(&mut cluster, 1, &file);
+    check_logins(&cluster, &["app one"], &["app two", "app three"]);
+    for node in 0..3 {
+        let users = cluster.client(node).text("ACL LIST");
+        assert!(users.contains(" ~a:* resetchannels &a -@all +get +publish\""), "{users}");
+    }
+
+    cluster.client(0).check("ACL SETUSER app resetpass >four -publish", "OK");
+    restart_with_file(&mut cluster, 2, &file);
+    check_logins(&cluster, &["app four"], &["app one"]);
+    log_in(&cluster, 2, "app four").check_matches("PUBLISH a text", "NOPERM *");
+}
+
+#[test]
+fn the_founders_password_is_no_edit_when_another_node_gets_it() {
+    let _permit = side_by_side();
+    let mut cluster = Cluster::prepare(1, &[NO_REPLICAS]);
+    cluster.set(0, "--requirepass", "first");
+    let new = cluster.add();
+    cluster.run_all();
+    wait_for_login(&cluster, "first");
+    // Once the other node has this user, the cluster has recorded the node's configuration.
+    for node in [0, new] {
+        restart_with(&mut cluster, node, "--user", &format!("marker{node} on >marker"));
+        log_in(&cluster, new - node, &format!("marker{node} marker"));
+    }
+    log_in(&cluster, 0, "first").check("CONFIG SET requirepass second", "OK");
+    restart_with(&mut cluster, new, "--requirepass", "first");
+    cluster.wait_for_log(new, "user 'default' has another password");
+    wait_for_login(&cluster, "second");
+}
+
+#[test]
+fn emptied_founders_found_no_second_cluster_beside_a_hung_member() {
+    let _permit = side_by_side();
+    let mut cluster = Cluster::start(3, &[NO_REPLICAS]);
+    cluster.client(0).check("CONFIG SET requirepass secret", "OK");
+    wait_for_login(&cluster, "secret");
+    for node in [0, 1] {
+        cluster.kill(node);
+        cluster.empty(node);
+    }
+    cluster.pause(2);
+    cluster.run(1);
+    cluster.run(0);
+    cluster.wait_for_log(0, "a node in cluster-nodes may have a cluster already");
+    cluster.client(0).check_matches("PING", NOT_JOINED);
+    cluster.resume(2);
+
+    let recover = format!("cluster recover --yes --at {}", cluster.address(2));
+    cluster.wait_until("the survivor recovers the cluster", |_| {
+        Launch::new().env("LARDER_REQUIREPASS", "secret").args(&recover).run().status.success()
+    });
+    (0..3).for_each(|node| drop(log_in(&cluster, node, "secret")));
 }
 
 #[test]

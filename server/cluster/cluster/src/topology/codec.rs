@@ -1,7 +1,6 @@
 //! The binary encoding of changes and topologies: the entries and snapshots of the Raft log.
 
 use super::abandonment::AbandonmentState;
-use super::user_edits::Revocations;
 use super::{
     ClientPorts, ClusterNode, FIELDS_BYTES_MAX, NAME_BYTES_MAX, NODES_MAX, NodeEndpoint, NodeFacts, PREFIX_BYTES_MAX,
     RULES_MAX, Shard, SlotMove, Topology, TopologyChange, USER_NAME_BYTES_MAX, USER_RULES_BYTES_MAX, read_users,
@@ -17,7 +16,7 @@ use std::time::Duration;
 
 /// The version of the encoding. A node that does not know it stops, as it could not
 /// follow the topology of the others.
-const VERSION: u8 = 9;
+const VERSION: u8 = 10;
 
 /// The version without manual placement. It is still written where it suffices, so that nodes with an earlier version
 /// can be in the same cluster.
@@ -38,8 +37,11 @@ const VERSION_WITHOUT_PROTOCOL: u8 = 6;
 /// The version without the users of configurations, likewise.
 const VERSION_WITHOUT_CONFIGURATIONS: u8 = 7;
 
-/// The version without revoked grants. Changes need no later one.
-const VERSION_WITHOUT_REVOCATIONS: u8 = 8;
+/// The version without the last edits of users. Changes need no later one.
+const VERSION_WITHOUT_EDITS: u8 = 8;
+
+/// The version that has counts and digests of revoked permissions instead of the last edits. They are skipped.
+const VERSION_WITH_REVOCATIONS: u8 = 9;
 
 const WRONG_SLOT: DecodeError = DecodeError::Invalid("invalid slot number");
 
@@ -53,7 +55,7 @@ fn version_of(change: &TopologyChange) -> u8 {
         | TopologyChange::SuspendShard { .. }
         | TopologyChange::AbandonShard { .. } => VERSION_WITHOUT_PROTOCOL,
         TopologyChange::RaiseVersion { .. } => VERSION_WITHOUT_CONFIGURATIONS,
-        TopologyChange::ConfigureUsers { .. } => VERSION_WITHOUT_REVOCATIONS,
+        TopologyChange::ConfigureUsers { .. } => VERSION_WITHOUT_EDITS,
         TopologyChange::SetUser { .. } => VERSION_WITHOUT_TLS,
         change if change.is_manual() => VERSION_WITHOUT_USERS,
         _ => VERSION_WITHOUT_MANUAL,
@@ -293,11 +295,11 @@ impl Topology {
         if version > VERSION_WITHOUT_CONFIGURATIONS {
             to.list(self.user_configurations.iter(), |to, (users, nodes)| {
                 write_users(to, users);
-                to.list(nodes.iter(), |to, (id, revocation_count)| {
-                    to.id(id).number(*revocation_count);
+                to.list(nodes.iter(), |to, id| {
+                    to.id(id);
                 });
             });
-            self.revocations.write(&mut to);
+            write_users(&mut to, &self.last_edited_users);
             to.flag(self.version.is_some());
         }
         if let Some(protocol) = self.version {
@@ -361,13 +363,20 @@ impl Topology {
             let configurations = from.list(NODES_MAX, |from| {
                 let users = read_users(from)?;
                 let nodes = from.list(NODES_MAX, |from| {
-                    Ok((from.id()?, if version > VERSION_WITHOUT_REVOCATIONS { from.number()? } else { 0 }))
+                    let id = from.id()?;
+                    if version == VERSION_WITH_REVOCATIONS {
+                        from.number()?;
+                    }
+                    Ok(id)
                 });
                 Ok((users, nodes?.into_iter().collect()))
             });
             topology.user_configurations = configurations?.into_iter().collect();
-            if version > VERSION_WITHOUT_REVOCATIONS {
-                topology.revocations = Revocations::read(from)?;
+            if version == VERSION_WITH_REVOCATIONS {
+                from.number()?;
+                from.list(bytes.len(), ByteReader::number)?;
+            } else if version > VERSION_WITHOUT_EDITS {
+                topology.last_edited_users = read_users(from)?;
             }
             has_protocol = from.flag()?;
         }

@@ -4,19 +4,15 @@
 //! for the node. So a changed file applies to all nodes, and an unchanged one undoes nothing. Without a record, the edits are
 //! the users that the cluster lacks. They apply on their node at once, and on the others once the bus has submitted them.
 //!
-//! [`Topology::merge_user_edit`] decides what an edit does to a user that commands have changed too.
+//! [`UserEdit`] decides what an edit does to a user that commands have changed too.
 
 use super::{UserSetupError, update};
 use larder_cluster::id::Id;
-use larder_cluster::topology::{Topology, TopologyChange, USERS_MAX, UserEdit, UserRules};
+pub use larder_cluster::topology::DEFAULT_USER_NAME as DEFAULT;
+use larder_cluster::topology::{REQUIREPASS, Topology, TopologyChange, USERS_MAX, UserEdit, UserRules};
 use larder_engine::Engine;
 use larder_engine::acl::{User, UserError};
 use std::sync::Arc;
-
-pub const DEFAULT: &str = "default";
-
-/// The entry of a configuration that has the hash of its `requirepass`, with a `#`. No user's name has a space.
-const REQUIREPASS: &str = "default requirepass";
 
 /// The maximum size of the users in a configuration. An entry of the log must hold them twice.
 const CONFIGURED_BYTES_MAX: usize = 480 << 10;
@@ -76,8 +72,8 @@ pub(super) fn configure(engine: &Engine, mut users: UserRules, access: Configura
 ///
 /// A user that has left the configuration is deleted, except for `default`. No configuration opens a cluster that needs a login.
 pub fn edits(engine: &Engine, topology: &Topology, node: Option<Id>, configured: &UserRules) -> UserRules {
-    match node.and_then(|node| Some((node, topology.configured_users(node)?))) {
-        Some((node, recorded)) => edits_since(engine, topology, node, recorded, configured),
+    match node.and_then(|node| topology.configured_users(node)) {
+        Some(recorded) => edits_since(engine, topology, recorded, configured),
         None => lacking_users(engine, topology, configured),
     }
 }
@@ -92,37 +88,33 @@ fn lacking_users(engine: &Engine, topology: &Topology, configured: &UserRules) -
     users
 }
 
-fn edits_since(
-    engine: &Engine,
-    topology: &Topology,
-    node: Id,
-    recorded: &UserRules,
-    configured: &UserRules,
-) -> UserRules {
+fn edits_since(engine: &Engine, topology: &Topology, recorded: &UserRules, configured: &UserRules) -> UserRules {
     let unrestricted = unrestricted(engine);
     let rules_in = |users: &UserRules, name: &str| {
         users.get(name).cloned().unwrap_or_else(|| if name == DEFAULT { unrestricted.clone() } else { String::new() })
     };
-    let merge = |edit: UserEdit<'_>| normalize(engine, edit.name, topology.merge_user_edit(node, edit));
     let mut edits = UserRules::new();
-    for (name, edited) in configured {
-        if name != REQUIREPASS && recorded.get(name) != Some(edited) {
-            let (earlier, present) = (rules_in(recorded, name), rules_in(topology.users(), name));
-            edits.insert(name.clone(), merge(UserEdit { name, earlier: &earlier, edited, present: &present }));
+    for name in configured.keys().chain(recorded.keys().filter(|name| *name != DEFAULT)) {
+        if name == REQUIREPASS || recorded.get(name) == configured.get(name) {
+            continue;
+        }
+        let edit = UserEdit {
+            earlier: &rules_in(recorded, name),
+            edited: &rules_in(configured, name),
+            last_edited: topology.last_edited_user(name),
+        };
+        let present = rules_in(topology.users(), name);
+        let rules = normalize(engine, name, edit.apply_to(&present));
+        if rules != present {
+            edits.insert(name.clone(), rules);
         }
     }
-    if let Some(hash) = configured.get(REQUIREPASS).filter(|hash| recorded.get(REQUIREPASS) != Some(hash)) {
-        let present = edits.remove(DEFAULT).unwrap_or_else(|| rules_in(topology.users(), DEFAULT));
-        let edited = format!("on {hash}");
+    if let Some(hash) = configured.get(REQUIREPASS) {
+        let present = edits.get(DEFAULT).cloned().unwrap_or_else(|| rules_in(topology.users(), DEFAULT));
+        let was_applied = topology.last_edited_user(REQUIREPASS) == Some(hash) && !are_open(engine, topology.users());
         // A password that is valid already is no edit, so the old one stays during a rotation that began with `ACL SETUSER`.
-        let earlier =
-            if present.contains(hash) { edited.clone() } else { format!("on {}", rules_in(recorded, REQUIREPASS)) };
-        let edit = UserEdit { name: DEFAULT, earlier: &earlier, edited: &edited, present: &present };
-        edits.insert(DEFAULT.to_owned(), merge(edit));
-    }
-    for name in recorded.keys() {
-        if name != DEFAULT && name != REQUIREPASS && !configured.contains_key(name) {
-            edits.insert(name.clone(), String::new());
+        if recorded.get(REQUIREPASS) != Some(hash) && !was_applied && !present.contains(hash) {
+            edits.insert(DEFAULT.to_owned(), normalize(engine, DEFAULT, format!("{present} resetpass {hash}")));
         }
     }
     if are_open(engine, &edits) && !are_open(engine, topology.users()) {
@@ -134,7 +126,7 @@ fn edits_since(
 /// The edits of this node's configuration.
 pub fn own_edits(engine: &Engine, topology: &Topology) -> UserRules {
     let shared = engine.users.shared.lock();
-    let Some((me, recorded)) = engine.cluster.me().and_then(|me| Some((me, topology.configured_users(me)?))) else {
+    let Some(recorded) = engine.cluster.me().and_then(|me| topology.configured_users(me)) else {
         return lacking_users(engine, topology, &shared.configured);
     };
     // What the node has written itself is no edit.
@@ -145,7 +137,7 @@ pub fn own_edits(engine: &Engine, topology: &Topology) -> UserRules {
             None => recorded.remove(name),
         };
     }
-    edits_since(engine, topology, me, &recorded, &shared.configured)
+    edits_since(engine, topology, &recorded, &shared.configured)
 }
 
 /// The rules of `default` if nothing has changed it.
@@ -226,10 +218,8 @@ pub fn report_differences(engine: &Engine) {
     let view = engine.cluster.view();
     let configured = configured(engine);
     for (name, rules) in &configured {
-        let is_password = name == REQUIREPASS;
-        let name = if is_password { DEFAULT } else { name };
-        let is_same = |present: &String| if is_password { present.contains(rules) } else { present == rules };
-        if !view.topology.users().get(name).is_some_and(is_same) {
+        if !view.topology.agrees_with(name, rules) {
+            let name = if name == REQUIREPASS { DEFAULT } else { name };
             tracing::warn!(
                 "user '{name}' has another password or other rules in the cluster than in this node's configuration, and \
                  the cluster's apply. ACL GETUSER shows them, and ACL SETUSER or ACL LOAD changes them"
