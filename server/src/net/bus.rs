@@ -465,8 +465,8 @@ impl Bus {
             None => {
                 self.finish_attempt(direction, REDIAL_DELAY);
                 self.note_failure(direction, &why);
-                let hangs = matches!(why, LinkCloseReason::Silent);
-                self.note_seed_dialed(direction, if hangs { FounderState::Unknown } else { FounderState::Absent });
+                let is_running = matches!(why, LinkCloseReason::Silent | LinkCloseReason::Failed(_));
+                self.note_seed_dialed(direction, if is_running { FounderState::Unknown } else { FounderState::Absent });
                 if let (LinkDirection::To(DialTarget::Node(id)), MembershipState::Joined(control)) =
                     (direction, &mut self.membership)
                 {
@@ -611,7 +611,8 @@ impl Bus {
         match attempt.next(now) {
             JoinStep::Wait => {}
             JoinStep::Ask { node, change } => self.ask_to_join(node, 1, change),
-            JoinStep::Found => {
+            JoinStep::Found { founders } => {
+                self.settings.founding_nodes = founders as u64;
                 let cluster = Id::new(random());
                 let topology = self.first_topology(cluster).map_err(BusError::Topology)?;
                 let voters = BTreeSet::from([MemberId(1)]);

@@ -3,9 +3,9 @@
 //! A node asks the members that it knows, one after the other, until one of them lets it join.
 //!
 //! The nodes that found a cluster together share a list of themselves (`cluster-nodes`). Only the first node of the
-//! list founds the cluster, and all others join. It does so once it has reached a majority of the list, has then failed to
-//! reach each of the rest, and knows no member of a cluster. So nodes that come back with empty data folders found no second
-//! cluster while a node of the list runs in the first.
+//! list founds the cluster, and all others join. Nodes with emptied folders cannot tell that they had a cluster, so the first
+//! node asks all others. It founds one once each has said that it has none. If most have said so and the rest do not run, it
+//! first gives those [`ABSENT_FOUNDERS_WAIT`] to start.
 
 use super::bus::ChangeOutcome;
 use super::id::Id;
@@ -19,6 +19,9 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(6);
 /// How long the node waits after a rejection before it asks again.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
+/// How long most founders wait for the rest.
+const ABSENT_FOUNDERS_WAIT: Duration = Duration::from_secs(10);
+
 /// A node that is trying to join or found a cluster.
 #[derive(Debug)]
 pub struct JoinAttempt {
@@ -31,6 +34,8 @@ pub struct JoinAttempt {
     peers: BTreeMap<Id, Option<Id>>,
     /// The other nodes of `cluster-nodes`, in its order.
     founders: Vec<FounderState>,
+    /// Since when most founders have been free, and the rest absent.
+    has_majority_since: Option<Duration>,
     /// The member that was asked, and the deadline for its answer.
     asked: Option<(Id, Duration)>,
     not_before: Duration,
@@ -43,7 +48,7 @@ pub struct JoinAttempt {
 /// What dialing another founder has shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FounderState {
-    /// It has not been dialed yet, or hangs.
+    /// It has not been dialed yet, or runs without answering: it hangs, or has another secret.
     Unknown,
     /// It runs, and has no cluster.
     Free,
@@ -62,8 +67,10 @@ pub enum JoinStep {
         node: Id,
         change: TopologyChange,
     },
-    /// Found a cluster.
-    Found,
+    /// Found a cluster, for this many running founders.
+    Found {
+        founders: usize,
+    },
     /// The node is a member of this cluster, under this number.
     Joined {
         cluster: Id,
@@ -81,6 +88,7 @@ impl JoinAttempt {
             founder_position,
             peers: BTreeMap::new(),
             founders: vec![FounderState::Unknown; founder_position.map_or(0, |(_, nodes)| nodes - 1)],
+            has_majority_since: None,
             asked: None,
             not_before: Duration::ZERO,
             last: None,
@@ -101,16 +109,10 @@ impl JoinAttempt {
 
     /// A dial of a configured address has ended. The other founders are the first addresses.
     pub fn seed_dialed(&mut self, index: usize, found: FounderState) {
-        let Some(&before) = self.founders.get(index) else { return };
-        if before == found || before == FounderState::Member && found != FounderState::Free {
-            return;
-        }
-        self.founders[index] = found;
-        if found == FounderState::Free {
-            // Founders often start together, so those that were absent are dialed once more.
-            for founder in self.founders.iter_mut().filter(|founder| **founder == FounderState::Absent) {
-                *founder = FounderState::Unknown;
-            }
+        if let Some(founder) = self.founders.get_mut(index)
+            && (*founder != FounderState::Member || found == FounderState::Free)
+        {
+            *founder = found;
         }
     }
 
@@ -151,9 +153,13 @@ impl JoinAttempt {
     /// Describes for an operator what the node is waiting for.
     pub fn waiting_for(&self) -> String {
         if self.peers.values().any(Option::is_some) {
-            return "the cluster has not let it join yet".to_owned();
+            return "the cluster has not let it join yet; run `larder cluster status` on one of its members".to_owned();
         }
         match self.founder_position {
+            Some((1, _)) if self.has_majority_since.is_some() => format!(
+                "it creates the cluster once all nodes in cluster-nodes are running, or without the rest after {} s",
+                ABSENT_FOUNDERS_WAIT.as_secs()
+            ),
             Some((1, nodes)) if 2 * self.free_founders() > nodes => {
                 "a node in cluster-nodes may have a cluster already, and does not answer".to_owned()
             }
@@ -177,19 +183,28 @@ impl JoinAttempt {
         }
         let members: Vec<Id> = self.peers.iter().filter(|(_, cluster)| cluster.is_some()).map(|(id, _)| *id).collect();
         if members.is_empty() {
-            let may_found =
-                self.founders.iter().all(|state| matches!(state, FounderState::Free | FounderState::Absent));
-            return match self.founder_position {
-                Some((1, nodes)) if may_found && 2 * self.free_founders() > nodes => JoinStep::Found,
-                _ => JoinStep::Wait,
-            };
+            return self.consider_founding(now);
         }
+        self.has_majority_since = None;
         // Take turns: a member may be cut off from its leader.
         let node = members.iter().find(|id| Some(**id) > self.last).or(members.first()).copied();
         let Some(node) = node else { return JoinStep::Wait };
         self.last = Some(node);
         self.asked = Some((node, now + ANSWER_TIMEOUT));
         JoinStep::Ask { node, change: TopologyChange::Join { node: self.me, number: None, facts: self.facts.clone() } }
+    }
+
+    fn consider_founding(&mut self, now: Duration) -> JoinStep {
+        let Some((1, listed)) = self.founder_position else { return JoinStep::Wait };
+        let founders = self.free_founders();
+        let are_all_known =
+            self.founders.iter().all(|state| matches!(state, FounderState::Free | FounderState::Absent));
+        if !are_all_known || 2 * founders <= listed {
+            self.has_majority_since = None;
+            return JoinStep::Wait;
+        }
+        let waited = now - *self.has_majority_since.get_or_insert(now);
+        if founders == listed || waited >= ABSENT_FOUNDERS_WAIT { JoinStep::Found { founders } } else { JoinStep::Wait }
     }
 }
 
@@ -238,36 +253,44 @@ mod tests {
     }
 
     #[test]
-    fn the_first_node_founds_the_cluster_once_a_majority_is_connected() {
-        let mut first = attempt(Some((1, 3)));
-        assert_eq!(first.next(s(0)), JoinStep::Wait);
-        reach(&mut first, 0, None);
-        first.seed_dialed(1, FounderState::Absent);
-        assert_eq!(first.next(s(0)), JoinStep::Found);
-        first.peer_gone(id(2));
-        first.seed_dialed(0, FounderState::Absent);
-        assert_eq!(first.next(s(0)), JoinStep::Wait);
-        assert_eq!(attempt(Some((1, 1))).next(s(0)), JoinStep::Found);
-        let mut second = attempt(Some((2, 3)));
-        reach(&mut second, 0, None);
-        reach(&mut second, 1, None);
-        assert_eq!(second.next(s(0)), JoinStep::Wait);
+    fn the_first_node_founds_the_cluster_once_all_are_connected() {
+        assert_eq!(attempt(Some((1, 1))).next(s(0)), JoinStep::Found { founders: 1 });
+        for (position, expected) in [(1, JoinStep::Found { founders: 3 }), (2, JoinStep::Wait)] {
+            let mut founder = attempt(Some((position, 3)));
+            reach(&mut founder, 0, None);
+            assert_eq!(founder.next(s(0)), JoinStep::Wait);
+            reach(&mut founder, 1, None);
+            assert_eq!(founder.next(s(0)), expected);
+        }
     }
 
     #[test]
-    fn emptied_founders_found_nothing_before_they_have_asked_the_others() {
+    fn most_founders_wait_for_an_absent_one_and_then_go_on() {
         let mut first = attempt(Some((1, 3)));
-        first.seed_dialed(1, FounderState::Absent);
         reach(&mut first, 0, None);
-        assert_eq!(first.next(s(0)), JoinStep::Wait);
+        first.seed_dialed(1, FounderState::Absent);
+        assert_eq!([0, 9].map(|now| first.next(s(now))), [JoinStep::Wait, JoinStep::Wait]);
+        assert_eq!(first.next(s(10)), JoinStep::Found { founders: 2 });
+        first.peer_gone(id(2));
+        first.seed_dialed(0, FounderState::Absent);
+        assert_eq!(first.next(s(10)), JoinStep::Wait);
+    }
+
+    #[test]
+    fn emptied_founders_found_nothing_beside_one_that_may_have_a_cluster() {
+        let mut first = attempt(Some((1, 3)));
+        reach(&mut first, 0, None);
+        assert_eq!([0, 60].map(|now| first.next(s(now))), [JoinStep::Wait, JoinStep::Wait], "the third hangs");
+        first.seed_dialed(1, FounderState::Absent);
+        assert_eq!(first.next(s(61)), JoinStep::Wait, "it is restarted");
         reach(&mut first, 1, Some(CLUSTER));
-        assert_eq!(asked(first.next(s(0))), id(3));
+        assert_eq!(asked(first.next(s(62))), id(3));
 
         first.peer_gone(id(3));
         first.seed_dialed(1, FounderState::Absent);
-        assert_eq!(first.next(s(0)), JoinStep::Wait, "the member may only be restarting");
+        assert_eq!([63, 600].map(|now| first.next(s(now))), [JoinStep::Wait, JoinStep::Wait], "it is down");
         reach(&mut first, 1, None);
-        assert_eq!(first.next(s(0)), JoinStep::Found);
+        assert_eq!(first.next(s(601)), JoinStep::Found { founders: 3 }, "it was emptied too");
     }
 
     #[test]
@@ -277,7 +300,7 @@ mod tests {
         first.seed_dialed(2, FounderState::Free);
         first.seed_dialed(0, FounderState::Absent);
         first.seed_dialed(1, FounderState::Absent);
-        assert_eq!(first.next(s(0)), JoinStep::Wait);
+        assert_eq!([0, 60].map(|now| first.next(s(now))), [JoinStep::Wait, JoinStep::Wait]);
     }
 
     #[test]
@@ -295,7 +318,10 @@ mod tests {
         let mut joining = attempt(None);
         assert_eq!(joining.waiting_for(), "none of the nodes in `join` belongs to a cluster yet");
         joining.peer_seen(id(2), Some(CLUSTER));
-        assert_eq!(joining.waiting_for(), "the cluster has not let it join yet");
+        assert_eq!(
+            joining.waiting_for(),
+            "the cluster has not let it join yet; run `larder cluster status` on one of its members"
+        );
     }
 
     #[test]

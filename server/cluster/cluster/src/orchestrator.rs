@@ -60,7 +60,7 @@ pub struct OrchestratorSettings {
     /// How long to wait for missing nodes: for the founding nodes before slots are assigned,
     /// and for nodes that may come back.
     pub grace_period: Duration,
-    /// The length of `cluster-nodes`. Only the first of these founds the cluster, so the topology does not know of the
+    /// The nodes of `cluster-nodes` that are expected. Only the first founds the cluster, so the topology does not know of the
     /// others before they join.
     pub founding_nodes: u64,
     /// The limits for the number of slots that move at a time, from one shard and to one shard. Within them, a shard

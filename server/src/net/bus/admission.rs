@@ -161,10 +161,10 @@ impl Bus {
         }
     }
 
-    /// Lets clients in once the topology has this node. Founders also wait for most of the others, which may bring the
+    /// Lets clients in once the topology has this node. Founders also wait for the others, which may bring the
     /// password that their own configuration lacks.
     pub(super) fn end_wait_for_users(&self, view: &ClusterView) {
-        let has_founders = 2 * view.topology.nodes().len() as u64 > self.settings.founding_nodes;
+        let has_founders = view.topology.nodes().len() as u64 >= self.settings.founding_nodes;
         if view.topology.node(view.me).is_some() && (has_founders || !view.slot_ranges().is_empty()) {
             self.engine.cluster.joining.set_waiting(false);
         }

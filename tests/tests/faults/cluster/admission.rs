@@ -339,7 +339,7 @@ fn the_founders_password_is_no_edit_when_another_node_gets_it() {
 }
 
 #[test]
-fn emptied_founders_found_no_second_cluster_beside_a_hung_member() {
+fn emptied_founders_found_no_second_cluster_beside_a_member_that_does_not_answer() {
     let _permit = side_by_side();
     let mut cluster = Cluster::start(3, &[NO_REPLICAS]);
     cluster.client(0).check("CONFIG SET requirepass secret", "OK");
@@ -352,14 +352,27 @@ fn emptied_founders_found_no_second_cluster_beside_a_hung_member() {
     cluster.run(1);
     cluster.run(0);
     cluster.wait_for_log(0, "a node in cluster-nodes may have a cluster already");
+    cluster.kill(2);
+    cluster.run(2);
     cluster.client(0).check_matches("PING", NOT_JOINED);
-    cluster.resume(2);
 
     let recover = format!("cluster recover --yes --at {}", cluster.address(2));
     cluster.wait_until("the survivor recovers the cluster", |_| {
         Launch::new().env("LARDER_REQUIREPASS", "secret").args(&recover).run().status.success()
     });
     (0..3).for_each(|node| drop(log_in(&cluster, node, "secret")));
+}
+
+#[test]
+fn no_cluster_is_founded_beside_a_founder_with_another_secret() {
+    let _permit = side_by_side();
+    let mut cluster = Cluster::prepare(3, &[NO_REPLICAS, ("--cluster-secret", "new")]);
+    cluster.set(2, "--cluster-secret", "old");
+    [2, 1, 0].into_iter().for_each(|node| cluster.run(node));
+    cluster.wait_for_log(0, "a node in cluster-nodes may have a cluster already");
+    cluster.wait_for_log(0, "it has a different secret");
+    restart_with(&mut cluster, 2, "--cluster-secret", "new");
+    cluster.wait_until_healthy();
 }
 
 #[test]

@@ -5,7 +5,6 @@ use larder_tests::cluster::{Cluster, WAIT_MAX};
 use larder_tests::{Launch, free_address, poll, program, programs};
 use std::fs::{self, File};
 use std::process::Command;
-use std::time::Duration;
 
 /// Runs `redis-cli --cluster check`.
 fn check_with_redis_cli(cluster: &Cluster) {
@@ -46,17 +45,23 @@ fn slots_are_placed_once_the_last_listed_node_has_joined() {
     let _permit = side_by_side();
     let mut cluster = Cluster::prepare(3, &[("--cluster-replicas", "0")]);
     (0..2).for_each(|node| cluster.run(node));
-    cluster.wait_until("the second node knows both", |cluster| {
-        cluster.status_of(1).is_some_and(|status| status.nodes.len() == 2)
-    });
-    // It is late by many rounds of the leader's decisions, and well within the time that the leader waits.
-    std::thread::sleep(Duration::from_millis(1500));
+    cluster.wait_for_log(0, "once all nodes in cluster-nodes are running");
     cluster.run(2);
     cluster.wait_until_healthy();
     for line in cluster.status().nodes {
         assert!(line.slots.len() == 1 && line.slot_count() >= 5461, "{line:?}");
     }
     assert!(!cluster.log(0).contains("slots have moved"));
+}
+
+#[test]
+fn most_listed_nodes_start_without_the_last() {
+    let _permit = side_by_side();
+    let mut cluster = Cluster::prepare(3, &[("--cluster-replicas", "0")]);
+    (0..2).for_each(|node| cluster.run(node));
+    cluster.wait_until("both have their slots", |cluster| {
+        cluster.status_of(1).is_some_and(|status| status.primaries().iter().map(|line| line.slot_count()).eq([8192; 2]))
+    });
 }
 
 #[test]

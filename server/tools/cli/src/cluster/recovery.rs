@@ -34,6 +34,11 @@ pub enum RecoverError {
     /// The node at this address has the newest log, but a version that cannot recover.
     #[error("{0} has the newest log, but runs an earlier version of Larder: upgrade it first")]
     EarlierVersion(String),
+    #[error(
+        "{address} refuses the login: {reply}. If that node has lost its folder and is in another cluster now, stop it \
+         and empty the folder again"
+    )]
+    Login { address: String, reply: String },
     #[error("nothing was changed. To recover the cluster, add --yes")]
     NotConfirmed,
     /// The node at this address does not follow the new leader.
@@ -274,6 +279,9 @@ fn query(address: &str, job: &ClusterCommand) -> Result<Option<Value>, AdminErro
     match reply {
         Ok(reply) => parse(&reply).map(Some),
         Err(AdminError::Node(error)) if error.is_loading() => Ok(None),
+        Err(AdminError::Node(NodeError::Connect(ConnectError::Login { address, reply }))) => {
+            Err(AdminError::Recover(RecoverError::Login { address, reply: reply.trim_end_matches('.').to_owned() }))
+        }
         Err(
             AdminError::Node(
                 NodeError::Connect(ConnectError::Unreachable { .. } | ConnectError::Handshake { .. })
