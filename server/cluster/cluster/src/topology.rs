@@ -34,7 +34,8 @@ pub use change::{ChangeError, TopologyChange};
 pub use codec::{decode_change, encode_change};
 use larder_wire::slot::Slot;
 use std::collections::{BTreeMap, BTreeSet};
-pub use user_edits::UserEdit;
+use user_edits::EditLog;
+pub use user_edits::{KnownEdits, UserEdit};
 pub use users::{DEFAULT_USER_NAME, REQUIREPASS, UserRules};
 pub(crate) use users::{read_users, write_users};
 
@@ -80,10 +81,11 @@ pub struct Topology {
     rules: BTreeMap<String, String>,
     /// An empty text stands for a deleted user.
     users: UserRules,
-    /// The users in the configurations of the nodes, each set with the nodes that have it.
-    user_configurations: BTreeMap<UserRules, BTreeSet<Id>>,
-    /// Each user as the last edit of any configuration has it. Empty while there are no `user_configurations`.
-    last_edited_users: UserRules,
+    /// The users in the configurations of the nodes, each set with the nodes that have it. Each node has the position in
+    /// `edit_log` at which it recorded the set.
+    user_configurations: BTreeMap<UserRules, BTreeMap<Id, u64>>,
+    /// Empty while there are no `user_configurations`.
+    edit_log: EditLog,
     abandonment: AbandonmentState,
     /// `None` up to [`ProtocolVersion::MARKED_MAX`], so that builds without this field can read the topology.
     version: Option<ProtocolVersion>,
@@ -225,7 +227,7 @@ impl Default for Topology {
             rules: BTreeMap::new(),
             users: BTreeMap::new(),
             user_configurations: BTreeMap::new(),
-            last_edited_users: UserRules::new(),
+            edit_log: EditLog::default(),
             abandonment: AbandonmentState::default(),
             version: None,
             next_node: 1,

@@ -320,22 +320,70 @@ fn an_edit_narrows_what_a_command_has_changed_and_counts_once() {
 }
 
 #[test]
-fn the_founders_password_is_no_edit_when_another_node_gets_it() {
+fn a_file_that_is_one_edit_behind_changes_nothing() {
+    let _permit = side_by_side();
+    let (mut cluster, file) = with_aclfile("user app on >one +@all\n");
+    let second = "user app on >two +@all\nuser guest on >guest\n";
+    for version in [second, "user app on >three +@all\n"] {
+        fs::write(&file, version).unwrap();
+        cluster.client(0).check("ACL LOAD", "OK");
+    }
+    fs::write(&file, second).unwrap();
+    restart_with_file(&mut cluster, 2, &file);
+    check_logins(&cluster, &["app three"], &["app two", "guest guest"]);
+
+    // The node that has read the later version can roll it back.
+    restart_with_file(&mut cluster, 0, &file);
+    check_logins(&cluster, &["app two", "guest guest"], &["app three"]);
+}
+
+#[test]
+fn the_default_user_follows_requirepass_and_its_line_in_turn() {
+    let _permit = side_by_side();
+    let mut cluster = Cluster::prepare(1, &[NO_REPLICAS]);
+    let file = cluster.data(0).join("users.acl");
+    cluster.set(0, "--aclfile", file.to_str().unwrap());
+    let steps = [
+        ("first", "", Some("first")),
+        ("", "user default off", None),
+        ("first", "", Some("first")),
+        ("", "user default off", None),
+        ("", "user default on nopass ~* +@all", None),
+        ("", "user default on >second ~* +@all", Some("second")),
+    ];
+    let other = cluster.add();
+    cluster.run(other);
+    for (step, (requirepass, line, password)) in steps.into_iter().enumerate() {
+        fs::write(&file, format!("user marker{step} on >marker\n{line}\n")).unwrap();
+        cluster.set(0, "--requirepass", requirepass);
+        cluster.run(0);
+        log_in(&cluster, other, &format!("marker{step} marker"));
+        cluster.client(other).check_matches("PING", "NOAUTH *");
+        match password {
+            Some(password) => log_in(&cluster, other, password).check("ACL WHOAMI", "default"),
+            None => assert!(!accepts(&cluster, other, "first")),
+        }
+        cluster.kill(0);
+    }
+}
+
+#[test]
+fn the_founders_users_are_no_edit_when_another_node_gets_them() {
     let _permit = side_by_side();
     let mut cluster = Cluster::prepare(1, &[NO_REPLICAS]);
     cluster.set(0, "--requirepass", "first");
     let new = cluster.add();
     cluster.run_all();
     wait_for_login(&cluster, "first");
-    // Once the other node has this user, the cluster has recorded the node's configuration.
-    for node in [0, new] {
-        restart_with(&mut cluster, node, "--user", &format!("marker{node} on >marker"));
-        log_in(&cluster, new - node, &format!("marker{node} marker"));
-    }
-    log_in(&cluster, 0, "first").check("CONFIG SET requirepass second", "OK");
+    // Once the other node has this user, the cluster has recorded the founder's configuration.
+    restart_with(&mut cluster, 0, "--user", "app on >old");
+    log_in(&cluster, new, "app old");
+    log_in(&cluster, 0, "first").check_all(&["ACL SETUSER app resetpass >new", "CONFIG SET requirepass second"], "OK");
+    cluster.set(new, "--user", "app on >old");
     restart_with(&mut cluster, new, "--requirepass", "first");
     cluster.wait_for_log(new, "user 'default' has another password");
     wait_for_login(&cluster, "second");
+    assert!(accepts(&cluster, new, "app new") && !accepts(&cluster, new, "app old"));
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The binary encoding of changes and topologies: the entries and snapshots of the Raft log.
 
 use super::abandonment::AbandonmentState;
+use super::user_edits::EditLog;
 use super::{
     ClientPorts, ClusterNode, FIELDS_BYTES_MAX, NAME_BYTES_MAX, NODES_MAX, NodeEndpoint, NodeFacts, PREFIX_BYTES_MAX,
     RULES_MAX, Shard, SlotMove, Topology, TopologyChange, USER_NAME_BYTES_MAX, USER_RULES_BYTES_MAX, read_users,
@@ -16,7 +17,7 @@ use std::time::Duration;
 
 /// The version of the encoding. A node that does not know it stops, as it could not
 /// follow the topology of the others.
-const VERSION: u8 = 10;
+const VERSION: u8 = 9;
 
 /// The version without manual placement. It is still written where it suffices, so that nodes with an earlier version
 /// can be in the same cluster.
@@ -37,11 +38,8 @@ const VERSION_WITHOUT_PROTOCOL: u8 = 6;
 /// The version without the users of configurations, likewise.
 const VERSION_WITHOUT_CONFIGURATIONS: u8 = 7;
 
-/// The version without the last edits of users. Changes need no later one.
-const VERSION_WITHOUT_EDITS: u8 = 8;
-
-/// The version that has counts and digests of revoked permissions instead of the last edits. They are skipped.
-const VERSION_WITH_REVOCATIONS: u8 = 9;
+/// The version without the log of edited users. Changes need no later one.
+const VERSION_WITHOUT_EDIT_LOG: u8 = 8;
 
 const WRONG_SLOT: DecodeError = DecodeError::Invalid("invalid slot number");
 
@@ -55,7 +53,7 @@ fn version_of(change: &TopologyChange) -> u8 {
         | TopologyChange::SuspendShard { .. }
         | TopologyChange::AbandonShard { .. } => VERSION_WITHOUT_PROTOCOL,
         TopologyChange::RaiseVersion { .. } => VERSION_WITHOUT_CONFIGURATIONS,
-        TopologyChange::ConfigureUsers { .. } => VERSION_WITHOUT_EDITS,
+        TopologyChange::ConfigureUsers { .. } => VERSION_WITHOUT_EDIT_LOG,
         TopologyChange::SetUser { .. } => VERSION_WITHOUT_TLS,
         change if change.is_manual() => VERSION_WITHOUT_USERS,
         _ => VERSION_WITHOUT_MANUAL,
@@ -295,11 +293,11 @@ impl Topology {
         if version > VERSION_WITHOUT_CONFIGURATIONS {
             to.list(self.user_configurations.iter(), |to, (users, nodes)| {
                 write_users(to, users);
-                to.list(nodes.iter(), |to, id| {
-                    to.id(id);
+                to.list(nodes.iter(), |to, (id, position)| {
+                    to.id(id).number(*position);
                 });
             });
-            write_users(&mut to, &self.last_edited_users);
+            self.edit_log.write(&mut to);
             to.flag(self.version.is_some());
         }
         if let Some(protocol) = self.version {
@@ -363,20 +361,13 @@ impl Topology {
             let configurations = from.list(NODES_MAX, |from| {
                 let users = read_users(from)?;
                 let nodes = from.list(NODES_MAX, |from| {
-                    let id = from.id()?;
-                    if version == VERSION_WITH_REVOCATIONS {
-                        from.number()?;
-                    }
-                    Ok(id)
+                    Ok((from.id()?, if version > VERSION_WITHOUT_EDIT_LOG { from.number()? } else { 0 }))
                 });
                 Ok((users, nodes?.into_iter().collect()))
             });
             topology.user_configurations = configurations?.into_iter().collect();
-            if version == VERSION_WITH_REVOCATIONS {
-                from.number()?;
-                from.list(bytes.len(), ByteReader::number)?;
-            } else if version > VERSION_WITHOUT_EDITS {
-                topology.last_edited_users = read_users(from)?;
+            if version > VERSION_WITHOUT_EDIT_LOG {
+                topology.edit_log = EditLog::read(from)?;
             }
             has_protocol = from.flag()?;
         }

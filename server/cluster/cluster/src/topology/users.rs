@@ -4,7 +4,7 @@
 //! can tell an edit, which applies to the whole cluster, from an unchanged file that the cluster has moved on from.
 
 use super::change::{ChangeError, ensure};
-use super::user_edits::UserEdit;
+use super::user_edits::{EditLog, KnownEdits, UserEdit};
 use super::{Topology, USER_NAME_BYTES_MAX, USER_RULES_BYTES_MAX, USERS_MAX};
 use crate::codec::{ByteReader, ByteWriter, DecodeError};
 use crate::id::Id;
@@ -26,12 +26,13 @@ impl Topology {
 
     /// The users in a node's configuration, if it has recorded them.
     pub fn configured_users(&self, node: Id) -> Option<&UserRules> {
-        self.user_configurations.iter().find(|(_, nodes)| nodes.contains(&node)).map(|(users, _)| users)
+        self.user_configurations.iter().find(|(_, nodes)| nodes.contains_key(&node)).map(|(users, _)| users)
     }
 
-    /// A user's rules in the last edit of any node's configuration. Empty if that edit has removed the user.
-    pub fn last_edited_user(&self, name: &str) -> Option<&str> {
-        self.last_edited_users.get(name).map(String::as_str)
+    /// The edits that others have brought since a node recorded its configuration. Without a record, all that are remembered.
+    pub fn edits_known_since(&self, node: Option<Id>) -> KnownEdits {
+        let position = self.user_configurations.values().find_map(|nodes| nodes.get(&node?));
+        self.edit_log.since(position.copied().unwrap_or(0))
     }
 
     /// Whether the users of the cluster are as this entry of a configuration says.
@@ -63,44 +64,30 @@ impl Topology {
         // A repeated request must not undo a change that came after the first.
         ensure(self.configured_users(node) != Some(configured), || ChangeError::NoChange)?;
         self.set_users(edits)?;
+        let known = self.edits_known_since(Some(node));
         let recorded = self.configured_users(node).cloned();
+        let mut applied = configured.clone();
+        if recorded.is_none() {
+            // Of a node's first configuration, the cluster takes only what it lacks.
+            applied.retain(|name, rules| self.agrees_with(name, rules));
+        }
+        // A node that has never had a user may yet get any old file.
+        let has_read_users = recorded.is_some() || !configured.is_empty();
+        let recorded = recorded.unwrap_or_default();
+        for name in recorded.keys().chain(applied.keys()).collect::<BTreeSet<_>>() {
+            self.edit_log.note(UserEdit::between(name, &recorded, &applied), &known);
+        }
+        let position = if has_read_users { self.edit_log.position() } else { 0 };
         self.remove_user_configuration(node);
-        self.user_configurations.entry(configured.clone()).or_default().insert(node);
-        match recorded {
-            Some(recorded) => self.note_edits(&recorded, configured),
-            None => self.note_first_configuration(configured),
-        }
+        self.user_configurations.entry(configured.clone()).or_default().insert(node, position);
         Ok(())
-    }
-
-    /// Notes the entries of a node's first configuration that are in force, so that they are no edit when another node gets them.
-    fn note_first_configuration(&mut self, configured: &UserRules) {
-        for (name, rules) in configured {
-            if self.agrees_with(name, rules) {
-                self.last_edited_users.entry(name.clone()).or_insert_with(|| rules.clone());
-            }
-        }
-    }
-
-    fn note_edits(&mut self, recorded: &UserRules, configured: &UserRules) {
-        for name in recorded.keys().chain(configured.keys()).collect::<BTreeSet<_>>() {
-            let [earlier, edited] = [recorded, configured].map(|users| users.get(name).map_or("", String::as_str));
-            // Removing `requirepass` changes nothing in the cluster, so it is no edit.
-            let is_in_use = if name == REQUIREPASS { !edited.is_empty() } else { self.users.contains_key(name) };
-            if earlier == edited || !is_in_use {
-                continue;
-            }
-            let last = self.last_edited_users.get(name).map_or(earlier, String::as_str);
-            let rules = UserEdit { earlier, edited, last_edited: None }.apply_to(last);
-            self.last_edited_users.insert(name.clone(), rules);
-        }
     }
 
     /// Forgets the configuration of a node that leaves the cluster.
     pub(super) fn forget_configured_users(&mut self, node: Id) {
         self.remove_user_configuration(node);
         if self.user_configurations.is_empty() {
-            self.last_edited_users.clear();
+            self.edit_log = EditLog::default();
         }
     }
 

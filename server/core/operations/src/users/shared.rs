@@ -70,10 +70,10 @@ pub(super) fn configure(engine: &Engine, mut users: UserRules, access: Configura
 
 /// The users that a configuration changes in the cluster. `node` is the one whose record has the previous configuration.
 ///
-/// A user that has left the configuration is deleted, except for `default`. No configuration opens a cluster that needs a login.
+/// A user that has left the configuration is deleted, except for `default`, which `requirepass` then describes. No configuration opens a cluster that needs a login.
 pub fn edits(engine: &Engine, topology: &Topology, node: Option<Id>, configured: &UserRules) -> UserRules {
     match node.and_then(|node| topology.configured_users(node)) {
-        Some(recorded) => edits_since(engine, topology, recorded, configured),
+        Some(recorded) => edits_since(engine, topology, node, recorded, configured),
         None => lacking_users(engine, topology, configured),
     }
 }
@@ -81,46 +81,61 @@ pub fn edits(engine: &Engine, topology: &Topology, node: Option<Id>, configured:
 fn lacking_users(engine: &Engine, topology: &Topology, configured: &UserRules) -> UserRules {
     let mut users = configured.clone();
     if let Some(hash) = users.remove(REQUIREPASS) {
-        let default = || normalize(engine, DEFAULT, format!("{} resetpass {hash}", unrestricted(engine)));
-        users.entry(DEFAULT.to_owned()).or_insert_with(default);
+        users.entry(DEFAULT.to_owned()).or_insert_with(|| with_passwords(engine, &unrestricted(engine), &hash));
     }
     users.retain(|name, _| !topology.users().contains_key(name));
     users
 }
 
-fn edits_since(engine: &Engine, topology: &Topology, recorded: &UserRules, configured: &UserRules) -> UserRules {
-    let unrestricted = unrestricted(engine);
-    let rules_in = |users: &UserRules, name: &str| {
-        users.get(name).cloned().unwrap_or_else(|| if name == DEFAULT { unrestricted.clone() } else { String::new() })
-    };
+fn edits_since(
+    engine: &Engine,
+    topology: &Topology,
+    node: Option<Id>,
+    recorded: &UserRules,
+    configured: &UserRules,
+) -> UserRules {
     let mut edits = UserRules::new();
-    for name in configured.keys().chain(recorded.keys().filter(|name| *name != DEFAULT)) {
-        if name == REQUIREPASS || recorded.get(name) == configured.get(name) {
-            continue;
-        }
-        let edit = UserEdit {
-            earlier: &rules_in(recorded, name),
-            edited: &rules_in(configured, name),
-            last_edited: topology.last_edited_user(name),
-        };
-        let present = rules_in(topology.users(), name);
-        let rules = normalize(engine, name, edit.apply_to(&present));
+    if recorded == configured {
+        return edits;
+    }
+    let known = topology.edits_known_since(node);
+    for name in configured.keys().chain(recorded.keys()).filter(|name| *name != REQUIREPASS) {
+        let present = topology.users().get(name).map_or("", String::as_str);
+        let rules = UserEdit::between(name, recorded, configured).apply_to(present, &known);
         if rules != present {
-            edits.insert(name.clone(), rules);
+            edits.insert(name.clone(), normalize(engine, name, rules));
         }
     }
-    if let Some(hash) = configured.get(REQUIREPASS) {
-        let present = edits.get(DEFAULT).cloned().unwrap_or_else(|| rules_in(topology.users(), DEFAULT));
-        let was_applied = topology.last_edited_user(REQUIREPASS) == Some(hash) && !are_open(engine, topology.users());
+    let requirepass = configured.get(REQUIREPASS);
+    let present = topology.users().get(DEFAULT).cloned().unwrap_or_else(|| unrestricted(engine));
+    let mut default = match (edits.remove(DEFAULT), requirepass) {
+        (Some(rules), _) if !rules.is_empty() => rules,
+        (Some(_), Some(hash)) => with_passwords(engine, &unrestricted(engine), hash),
+        _ => present.clone(),
+    };
+    let was_open = are_open(engine, topology.users());
+    // Removing `requirepass` changes nothing, so putting an old one back is no edit either.
+    let known = if recorded.contains_key(REQUIREPASS) { known } else { topology.edits_known_since(None) };
+    if let Some(hash) = requirepass.filter(|hash| recorded.get(REQUIREPASS) != Some(hash))
+        && (was_open || UserEdit::between(REQUIREPASS, recorded, configured).has_new_passwords(&known))
         // A password that is valid already is no edit, so the old one stays during a rotation that began with `ACL SETUSER`.
-        if recorded.get(REQUIREPASS) != Some(hash) && !was_applied && !present.contains(hash) {
-            edits.insert(DEFAULT.to_owned(), normalize(engine, DEFAULT, format!("{present} resetpass {hash}")));
-        }
+        && !default.contains(hash)
+    {
+        default = with_passwords(engine, &default, hash);
     }
-    if are_open(engine, &edits) && !are_open(engine, topology.users()) {
-        edits.remove(DEFAULT);
+    if !was_open && is_open(engine, &default) {
+        let hashes: Vec<&str> = present.split(' ').filter(|rule| rule.starts_with('#')).collect();
+        default = with_passwords(engine, &default, &hashes.join(" "));
+    }
+    if default != present {
+        edits.insert(DEFAULT.to_owned(), default);
     }
     edits
+}
+
+/// The rules of `default` with other passwords, which are hashes with their `#`.
+fn with_passwords(engine: &Engine, rules: &str, hashes: &str) -> String {
+    normalize(engine, DEFAULT, format!("{rules} resetpass {hashes}").trim_end().to_owned())
 }
 
 /// The edits of this node's configuration.
@@ -137,7 +152,7 @@ pub fn own_edits(engine: &Engine, topology: &Topology) -> UserRules {
             None => recorded.remove(name),
         };
     }
-    edits_since(engine, topology, &recorded, &shared.configured)
+    edits_since(engine, topology, engine.cluster.me(), &recorded, &shared.configured)
 }
 
 /// The rules of `default` if nothing has changed it.
@@ -162,11 +177,14 @@ fn parse(engine: &Engine, name: &str, rules: &str) -> Result<User, UserError> {
 
 /// Whether clients need no login with these users.
 pub fn are_open(engine: &Engine, users: &UserRules) -> bool {
-    let is_open = |user: User| user.is_on && user.needs_no_password;
     match users.get(DEFAULT) {
-        Some(rules) => parse(engine, DEFAULT, rules).is_ok_and(is_open),
+        Some(rules) => is_open(engine, rules),
         None => !users.contains_key(REQUIREPASS),
     }
+}
+
+fn is_open(engine: &Engine, default: &str) -> bool {
+    parse(engine, DEFAULT, default).is_ok_and(|user| user.is_on && user.needs_no_password)
 }
 
 /// Whether the configuration of any node has a `requirepass` or a line for `default`.
