@@ -138,7 +138,9 @@ impl Bus {
         if let Some(node) = predecessor
             && recorded.is_some_and(|recorded| *recorded != request.users)
         {
-            let change = TopologyChange::ConfigureUsers { node, configured: request.users.clone(), edits };
+            let users_digest = Some(topology.users_digest());
+            let change =
+                TopologyChange::ConfigureUsers { node, configured: request.users.clone(), edits, users_digest };
             return JoinVerdict::Defer(vec![change]);
         }
         if (request.is_founder || predecessor.is_some()) && !edits.is_empty() {

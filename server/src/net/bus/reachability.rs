@@ -90,13 +90,13 @@ impl Bus {
         chosen.for_each(|id| self.dial(DialTarget::Node(*id), None));
     }
 
-    /// Logs from time to time why the node is not in a cluster yet.
+    /// Logs why the node is not in a cluster yet, from time to time and when the reason changes.
     pub(super) fn warn_while_joining(&mut self, now: Duration) {
         let MembershipState::Joining(attempt) = &self.membership else { return };
         let awaited = attempt.waiting_for();
-        if self.outage.should_report(now) {
+        if self.outage.elapsed(now) >= REPORT_AFTER {
             let seeds = (0..self.seeds.len()).map(DialTarget::Seed).collect::<Vec<_>>();
-            tracing::warn!("this node has not joined a cluster yet: {awaited}{}", self.unreachable_peers(&seeds));
+            self.warn(format!("this node has not joined a cluster yet: {awaited}{}", self.unreachable_peers(&seeds)));
         }
     }
 
@@ -111,7 +111,15 @@ impl Bus {
         self.outage.elapsed(now);
         let MembershipState::Joined(control) = &self.membership else { return };
         let voters = control.members().voters;
-        if !voters.is_empty() && self.outage.should_report(now) {
+        if !self.outage.should_report(now) {
+            return;
+        }
+        if voters.is_empty() {
+            tracing::warn!(
+                "this node was admitted to a cluster, and waits for its leader. If all other nodes have lost their \
+                 folders, stop this node and empty its folder too"
+            );
+        } else {
             let topology = control.topology();
             let others =
                 voters.iter().filter_map(|voter| topology.node_by_number(voter.0)).map(|(id, _)| DialTarget::Node(id));

@@ -338,6 +338,28 @@ fn a_file_that_is_one_edit_behind_changes_nothing() {
 }
 
 #[test]
+fn different_edits_of_one_full_restart_all_apply() {
+    let _permit = side_by_side();
+    let mut cluster = Cluster::prepare(3, &[NO_REPLICAS, ("--user", "app on >old ~old +get")]);
+    cluster.run_until_settled();
+    // The report of a difference shows that a node has recorded its configuration.
+    cluster.client(0).check("ACL SETUSER app &channel", "OK");
+    cluster.kill_all();
+    cluster.run_all();
+    (0..3).for_each(|node| cluster.wait_for_log(node, "user 'app' has another password"));
+
+    cluster.kill_all();
+    for (node, user) in ["app on >new ~old +get", "app on >old ~new +get", "app on >old ~old +set"].iter().enumerate() {
+        cluster.set(node, "--user", user);
+    }
+    cluster.run_all();
+    check_logins(&cluster, &["app new"], &["app old"]);
+    cluster.wait_until("all nodes have all edits", |cluster| {
+        (0..3).all(|node| cluster.client(node).text("ACL LIST").contains(" ~new resetchannels &channel -@all +set"))
+    });
+}
+
+#[test]
 fn the_default_user_follows_requirepass_and_its_line_in_turn() {
     let _permit = side_by_side();
     let mut cluster = Cluster::prepare(1, &[NO_REPLICAS]);

@@ -78,8 +78,9 @@ pub enum TopologyChange {
     AbandonShard { shard: ShardId, epoch: u64 },
     /// Records that all nodes know this version of the protocol.
     RaiseVersion { version: ProtocolVersion },
-    /// Records the users in a node's configuration, and sets those that it has edited.
-    ConfigureUsers { node: Id, configured: UserRules, edits: UserRules },
+    /// Records the users in a node's configuration, and sets those that it has edited. It is refused unless
+    /// [`Topology::users_digest`] is still the one that the edits were computed from. Entries of version 8 have none.
+    ConfigureUsers { node: Id, configured: UserRules, edits: UserRules, users_digest: Option<u64> },
 }
 
 /// Why a change was rejected.
@@ -138,7 +139,7 @@ pub enum ChangeError {
     /// The prefix or the fields of the rule are too long, or there are too many rules.
     #[error("{0}")]
     Rule(&'static str),
-    /// The name or the rules of the user are too long, or there are too many users.
+    /// The name or the rules of the user are too long, there are too many users, or they have changed meanwhile.
     #[error("{0}")]
     User(&'static str),
     /// The change has no effect.
@@ -230,8 +231,8 @@ impl Topology {
             TopologyChange::PlaceAutomatically => self.clear_manual(),
             TopologyChange::PlaceManually => self.place_manually(index)?,
             TopologyChange::SetUser { name, rules } => self.set_user(name, rules)?,
-            TopologyChange::ConfigureUsers { node, configured, edits } => {
-                self.configure_users(*node, configured, edits)?
+            TopologyChange::ConfigureUsers { node, configured, edits, users_digest } => {
+                self.configure_users(*node, configured, edits, *users_digest)?
             }
             TopologyChange::SetAbandonDelay { node, incarnation, after } => {
                 self.set_abandon_delay(*node, *incarnation, *after)?;

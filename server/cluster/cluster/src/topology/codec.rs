@@ -38,7 +38,7 @@ const VERSION_WITHOUT_PROTOCOL: u8 = 6;
 /// The version without the users of configurations, likewise.
 const VERSION_WITHOUT_CONFIGURATIONS: u8 = 7;
 
-/// The version without the log of edited users. Changes need no later one.
+/// The version without the log of edited users.
 const VERSION_WITHOUT_EDIT_LOG: u8 = 8;
 
 const WRONG_SLOT: DecodeError = DecodeError::Invalid("invalid slot number");
@@ -53,6 +53,7 @@ fn version_of(change: &TopologyChange) -> u8 {
         | TopologyChange::SuspendShard { .. }
         | TopologyChange::AbandonShard { .. } => VERSION_WITHOUT_PROTOCOL,
         TopologyChange::RaiseVersion { .. } => VERSION_WITHOUT_CONFIGURATIONS,
+        TopologyChange::ConfigureUsers { users_digest: Some(_), .. } => VERSION,
         TopologyChange::ConfigureUsers { .. } => VERSION_WITHOUT_EDIT_LOG,
         TopologyChange::SetUser { .. } => VERSION_WITHOUT_TLS,
         change if change.is_manual() => VERSION_WITHOUT_USERS,
@@ -149,9 +150,12 @@ pub fn encode_change(change: &TopologyChange) -> Vec<u8> {
         TopologyChange::RaiseVersion { version } => {
             to.byte(27).number(version.0.into());
         }
-        TopologyChange::ConfigureUsers { node, configured, edits } => {
+        TopologyChange::ConfigureUsers { node, configured, edits, users_digest } => {
             write_users(to.byte(28).id(node), configured);
             write_users(&mut to, edits);
+            if let Some(digest) = users_digest {
+                to.number(*digest);
+            }
         }
     }
     to.0
@@ -223,9 +227,12 @@ pub fn decode_change(bytes: &[u8]) -> Result<TopologyChange, DecodeError> {
         25 => TopologyChange::SuspendShard { shard: read_shard(from)?, epoch: from.number()? },
         26 => TopologyChange::AbandonShard { shard: read_shard(from)?, epoch: from.number()? },
         27 => TopologyChange::RaiseVersion { version: ProtocolVersion(from.small()?) },
-        28 => {
-            TopologyChange::ConfigureUsers { node: from.id()?, configured: read_users(from)?, edits: read_users(from)? }
-        }
+        28 => TopologyChange::ConfigureUsers {
+            node: from.id()?,
+            configured: read_users(from)?,
+            edits: read_users(from)?,
+            users_digest: if version > VERSION_WITHOUT_EDIT_LOG { Some(from.number()?) } else { None },
+        },
         _ => return Err(DecodeError::Invalid("unknown type of change")),
     };
     from.end()?;

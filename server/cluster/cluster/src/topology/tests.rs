@@ -68,6 +68,21 @@ impl Log {
 }
 
 #[test]
+fn edits_of_users_that_have_changed_meanwhile_are_refused() {
+    let mut log = Log::of_two_shards();
+    let configure = |node: u8, rules: &str, topology: &Topology| {
+        let edits = UserRules::from([("app".to_owned(), rules.to_owned())]);
+        let users_digest = Some(topology.users_digest());
+        TopologyChange::ConfigureUsers { node: id(node), configured: edits.clone(), edits, users_digest }
+    };
+    let late = configure(2, "on #old ~new", &log.0);
+    log.make(configure(1, "on #new ~old", &log.0));
+    assert!(matches!(log.0.apply(log.1 + 1, &late), Err(ChangeError::User(_))));
+    assert_eq!((&*log.0.users()["app"], log.0.configured_users(id(2))), ("on #new ~old", None));
+    log.make(configure(2, "on #new ~new", &log.0));
+}
+
+#[test]
 fn nodes_register_and_become_shards() {
     let mut log = Log(Topology::default(), 0);
     log.refuses(join(1), "the cluster has not been created yet");
@@ -394,8 +409,14 @@ fn changes() -> impl Strategy<Value = TopologyChange> {
         ("[a-c]:", prop::option::of("lease (on|off)"))
             .prop_map(|(prefix, fields)| TopologyChange::SetRule { prefix, fields }),
         ("[a-c]", "[a-c]{0,2}").prop_map(|(name, rules)| TopologyChange::SetUser { name, rules }),
-        (node(), prop::collection::btree_map("[a-c]", "[a-c]{0,2}", 0..3))
-            .prop_map(|(node, edits)| TopologyChange::ConfigureUsers { node, configured: edits.clone(), edits }),
+        (node(), prop::collection::btree_map("[a-c]", "[a-c]{0,2}", 0..3), any::<Option<u64>>()).prop_map(
+            |(node, edits, users_digest)| TopologyChange::ConfigureUsers {
+                node,
+                configured: edits.clone(),
+                edits,
+                users_digest
+            }
+        ),
         manual_changes(),
     ]
 }

@@ -14,7 +14,7 @@ use std::collections::{BTreeSet, VecDeque};
 /// The edited parts that the cluster remembers.
 const EDITED_PARTS_MAX: usize = 10_000;
 
-/// The parts of a user, in the order of `ACL LIST`.
+/// The parts of a user.
 #[derive(Clone, Copy)]
 enum UserPart {
     /// `on` or `off`.
@@ -88,7 +88,7 @@ impl<'a> UserEdit<'a> {
         self.new_parts(known).iter().any(|(part, _)| *part == UserPart::Passwords as usize)
     }
 
-    /// The rules of a user after the edit. A deleted user returns only with an edit of its passwords, and then whole.
+    /// The rules of a user after the edit, in any order. A deleted user returns only with an edit of its passwords, and then whole.
     pub fn apply_to(&self, present: &str, known: &KnownEdits) -> String {
         if self.edited.is_empty() || present.is_empty() {
             return if self.has_new_passwords(known) { self.edited } else { present }.to_owned();
@@ -110,14 +110,18 @@ impl<'a> UserEdit<'a> {
                 continue;
             }
             let rules = rules.as_ref().map_or("deleted".to_owned(), |rules| rules.join(" "));
-            let hash = Sha256::digest(format!("{}\n{part}\n{rules}", self.name));
-            let digest = u64::from_le_bytes(std::array::from_fn(|index| hash[index]));
+            let digest = digest(format!("{}\n{part}\n{rules}", self.name).as_bytes());
             if !known.0.contains(&digest) {
                 parts.push((part, digest));
             }
         }
         parts
     }
+}
+
+pub(super) fn digest(bytes: &[u8]) -> u64 {
+    let hash = Sha256::digest(bytes);
+    u64::from_le_bytes(std::array::from_fn(|index| hash[index]))
 }
 
 /// The digests of edited parts that the cluster has had.

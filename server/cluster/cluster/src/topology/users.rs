@@ -4,7 +4,7 @@
 //! can tell an edit, which applies to the whole cluster, from an unchanged file that the cluster has moved on from.
 
 use super::change::{ChangeError, ensure};
-use super::user_edits::{EditLog, KnownEdits, UserEdit};
+use super::user_edits::{EditLog, KnownEdits, UserEdit, digest};
 use super::{Topology, USER_NAME_BYTES_MAX, USER_RULES_BYTES_MAX, USERS_MAX};
 use crate::codec::{ByteReader, ByteWriter, DecodeError};
 use crate::id::Id;
@@ -22,6 +22,13 @@ impl Topology {
     /// The users of the cluster. An empty text stands for a deleted one.
     pub fn users(&self) -> &UserRules {
         &self.users
+    }
+
+    /// A number that changes with [`Topology::users`].
+    pub fn users_digest(&self) -> u64 {
+        let mut encoded = ByteWriter::default();
+        write_users(&mut encoded, &self.users);
+        digest(&encoded.0)
     }
 
     /// The users in a node's configuration, if it has recorded them.
@@ -59,10 +66,13 @@ impl Topology {
         node: Id,
         configured: &UserRules,
         edits: &UserRules,
+        users_digest: Option<u64>,
     ) -> Result<(), ChangeError> {
         ensure(self.nodes.contains_key(&node), || ChangeError::NoNode(node))?;
         // A repeated request must not undo a change that came after the first.
         ensure(self.configured_users(node) != Some(configured), || ChangeError::NoChange)?;
+        let is_current = users_digest.is_none_or(|digest| digest == self.users_digest());
+        ensure(is_current, || ChangeError::User("the users have changed meanwhile; try again"))?;
         self.set_users(edits)?;
         let known = self.edits_known_since(Some(node));
         let recorded = self.configured_users(node).cloned();

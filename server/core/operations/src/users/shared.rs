@@ -99,11 +99,14 @@ fn edits_since(
         return edits;
     }
     let known = topology.edits_known_since(node);
-    for name in configured.keys().chain(recorded.keys()).filter(|name| *name != REQUIREPASS) {
+    for name in configured.keys().chain(recorded.keys()) {
+        if name == REQUIREPASS || recorded.get(name) == configured.get(name) {
+            continue;
+        }
         let present = topology.users().get(name).map_or("", String::as_str);
-        let rules = UserEdit::between(name, recorded, configured).apply_to(present, &known);
+        let rules = normalize(engine, name, UserEdit::between(name, recorded, configured).apply_to(present, &known));
         if rules != present {
-            edits.insert(name.clone(), normalize(engine, name, rules));
+            edits.insert(name.clone(), rules);
         }
     }
     let requirepass = configured.get(REQUIREPASS);
@@ -207,7 +210,9 @@ pub fn pending_change(engine: &Engine) -> Option<TopologyChange> {
     if is_recorded {
         return None;
     }
-    Some(TopologyChange::ConfigureUsers { node: view.me, configured, edits: own_edits(engine, &view.topology) })
+    let edits = own_edits(engine, &view.topology);
+    let users_digest = Some(view.topology.users_digest());
+    Some(TopologyChange::ConfigureUsers { node: view.me, configured, edits, users_digest })
 }
 
 /// The changes that give the cluster exactly the users of this node's `aclfile`, as `ACL LOAD` does in Redis. A file without
