@@ -3,6 +3,7 @@
 use super::link::LinkSetup;
 use super::*;
 use larder_cluster::shard_lease::PrimaryContact;
+use larder_cluster::topology::TopologyChange;
 use larder_pipeline::testing::{TestClient, facts, id};
 use std::path::Path;
 
