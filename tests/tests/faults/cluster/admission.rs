@@ -346,7 +346,9 @@ fn different_edits_of_one_full_restart_all_apply() {
     cluster.client(0).check("ACL SETUSER app &channel", "OK");
     cluster.kill_all();
     cluster.run_all();
-    (0..3).for_each(|node| cluster.wait_for_log(node, "user 'app' has another password"));
+    for node in 0..3 {
+        cluster.wait_for_log(node, "user 'app' has another password");
+    }
 
     cluster.kill_all();
     for (node, user) in ["app on >new ~old +get", "app on >old ~new +get", "app on >old ~old +set"].iter().enumerate() {
@@ -430,7 +432,9 @@ fn emptied_founders_found_no_second_cluster_beside_a_member_that_does_not_answer
     cluster.wait_until("the survivor recovers the cluster", |_| {
         Launch::new().env("LARDER_REQUIREPASS", "secret").args(&recover).run().status.success()
     });
-    (0..3).for_each(|node| drop(log_in(&cluster, node, "secret")));
+    for node in 0..3 {
+        log_in(&cluster, node, "secret");
+    }
 }
 
 #[test]
@@ -438,7 +442,9 @@ fn no_cluster_is_founded_beside_a_founder_with_another_secret() {
     let _permit = side_by_side();
     let mut cluster = Cluster::prepare(3, &[NO_REPLICAS, ("--cluster-secret", "new")]);
     cluster.set(2, "--cluster-secret", "old");
-    [2, 1, 0].into_iter().for_each(|node| cluster.run(node));
+    for node in [2, 1, 0] {
+        cluster.run(node);
+    }
     cluster.wait_for_log(0, "a node in cluster-nodes may have a cluster already");
     cluster.wait_for_log(0, "it has a different secret");
     restart_with(&mut cluster, 2, "--cluster-secret", "new");

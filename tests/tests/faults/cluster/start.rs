@@ -44,7 +44,8 @@ fn three_ready_made_nodes_share_all_slots() {
 fn slots_are_placed_once_the_last_listed_node_has_joined() {
     let _permit = side_by_side();
     let mut cluster = Cluster::prepare(3, &[("--cluster-replicas", "0")]);
-    (0..2).for_each(|node| cluster.run(node));
+    cluster.run(0);
+    cluster.run(1);
     cluster.wait_for_log(0, "once all nodes in cluster-nodes are running");
     cluster.run(2);
     cluster.wait_until_healthy();
@@ -58,7 +59,8 @@ fn slots_are_placed_once_the_last_listed_node_has_joined() {
 fn most_listed_nodes_start_without_the_last() {
     let _permit = side_by_side();
     let mut cluster = Cluster::prepare(3, &[("--cluster-replicas", "0")]);
-    (0..2).for_each(|node| cluster.run(node));
+    cluster.run(0);
+    cluster.run(1);
     cluster.wait_until("both have their slots", |cluster| {
         cluster.status_of(1).is_some_and(|status| status.primaries().iter().map(|line| line.slot_count()).eq([8192; 2]))
     });
