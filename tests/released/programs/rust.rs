@@ -1,4 +1,5 @@
-//! Uses the documented API of `larder` and `larder-client` as of c93947d, on an embedded node. Every later version must compile and run it.
+//! Follows the manual of d857451 for `larder` and `larder-client`, on an embedded node.
+use larder::{Node, NodeConfig};
 use larder_client::commands::*;
 use larder_client::{Cache, Client, Json, Options, Script, cmd};
 use std::collections::HashMap;
@@ -11,7 +12,7 @@ struct User {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let node = larder::Node::start(larder::Run::embedded([("maxmemory", "64mb")])?)?;
+    let node = Node::start(NodeConfig::embedded([("maxmemory", "64mb")])?)?;
     let connector = node.connector();
     let wait_max = Duration::from_secs(60);
     let options = Options::new("embedded", 0).timeout(wait_max).connect_timeout(wait_max);
@@ -42,9 +43,12 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let users: Cache<Json<User>> = client.cache("user:").ttl(Duration::from_secs(300)).near(1 << 20).build().await?;
     for _ in 0..2 {
         let user = users.get_or_load(42, || async { Ok::<_, std::io::Error>(Some(Json(User { name: "ann".into() }))) }).await?;
-        println!("{user:?}");
+        assert!(matches!(user, Some(Json(User { name })) if name == "ann"));
     }
     users.remove(42).await?;
-    println!("program: ok");
+
+    node.stop();
+    node.join()?;
+    println!("rust: ok");
     Ok(())
 }
