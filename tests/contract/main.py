@@ -29,7 +29,7 @@ SETTINGS = {
     "user": "default",
 }
 LOG = TARGET / "contract.log"
-Scenario = dict[str, Any]
+type Scenario = dict[str, Any]
 
 
 class Pair:

@@ -64,7 +64,7 @@ class Player:
             for result in self.results.values():
                 if not result.done():
                     result.set_result("error")
-            calls = [call for calls in self.calls.values() for call in calls]
+            calls = [*named for named in self.calls.values()]
             for call in calls:
                 call.cancel()
             await asyncio.gather(*calls, return_exceptions=True)

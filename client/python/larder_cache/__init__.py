@@ -3,7 +3,7 @@
 import functools
 import inspect
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
-from typing import Any, ParamSpec, Protocol, TypeVar, cast, overload
+from typing import Any, Protocol, cast, overload
 
 import redis
 import redis.asyncio
@@ -11,38 +11,37 @@ import redis.asyncio
 from ._bulk import BulkLoad
 from ._core import Settings, Unsupported
 from ._requests import Request, Serializer, Stats
-from ._runtime import THREADS, T, Tasks, run
+from ._runtime import THREADS, Tasks, run
 from ._server import Unavailable
 from ._templates import Templates
 from ._values import Loaded
 
 __all__ = ["AsyncCache", "Cache", "Loaded", "Serializer", "Stats", "Unavailable", "Unsupported"]
 
-K = TypeVar("K")
-P = ParamSpec("P")
-
 
 class _Decorator(Protocol):
     @overload
-    def __call__(self, function: Callable[P, Loaded[T]], /) -> Callable[P, T]: ...
+    def __call__[**P, T](self, function: Callable[P, Loaded[T]], /) -> Callable[P, T]: ...
     @overload
-    def __call__(self, function: Callable[P, Loaded[T] | None], /) -> Callable[P, T | None]: ...
+    def __call__[**P, T](self, function: Callable[P, Loaded[T] | None], /) -> Callable[P, T | None]: ...
     @overload
-    def __call__(self, function: Callable[P, T], /) -> Callable[P, T]: ...
+    def __call__[**P, T](self, function: Callable[P, T], /) -> Callable[P, T]: ...
 
 
 class _AsyncDecorator(Protocol):
     @overload
-    def __call__(self, function: Callable[P, Awaitable[Loaded[T]]], /) -> Callable[P, Coroutine[Any, Any, T]]: ...
+    def __call__[**P, T](
+        self, function: Callable[P, Awaitable[Loaded[T]]], /
+    ) -> Callable[P, Coroutine[Any, Any, T]]: ...
     @overload
-    def __call__(
+    def __call__[**P, T](
         self, function: Callable[P, Awaitable[Loaded[T] | None]], /
     ) -> Callable[P, Coroutine[Any, Any, T | None]]: ...
     @overload
-    def __call__(self, function: Callable[P, Awaitable[T]], /) -> Callable[P, Coroutine[Any, Any, T]]: ...
+    def __call__[**P, T](self, function: Callable[P, Awaitable[T]], /) -> Callable[P, Coroutine[Any, Any, T]]: ...
 
 
-def _requests(
+def _requests[K](
     cache: Settings[Any], ids: Iterable[K], key: Callable[[K], str], ttl: float | None, tags: Iterable[str]
 ) -> dict[K, Request]:
     if isinstance(ids, str):
@@ -58,18 +57,18 @@ class Cache(Settings[redis.Redis | redis.RedisCluster]):
     """A cache for blocking code. Threads may share it, and it survives a fork."""
 
     @overload
-    def get_or_load(
+    def get_or_load[T](
         self, key: str, loader: Callable[[], Loaded[T]], *, ttl: float | None = None, tags: Iterable[str] = ()
     ) -> T: ...
     @overload
-    def get_or_load(
+    def get_or_load[T](
         self, key: str, loader: Callable[[], Loaded[T] | None], *, ttl: float | None = None, tags: Iterable[str] = ()
     ) -> T | None: ...
     @overload
-    def get_or_load(
+    def get_or_load[T](
         self, key: str, loader: Callable[[], T], *, ttl: float | None = None, tags: Iterable[str] = ()
     ) -> T: ...
-    def get_or_load(
+    def get_or_load[T](
         self,
         key: str,
         loader: Callable[[], T],
@@ -85,7 +84,7 @@ class Cache(Settings[redis.Redis | redis.RedisCluster]):
         return cast(T, run(self._core.get(THREADS, self._request(key, loader, ttl, tags))))
 
     @overload
-    def get_or_load_many(
+    def get_or_load_many[K, T](
         self,
         ids: Iterable[K],
         loader: Callable[[list[K]], Mapping[K, Loaded[T] | None]],
@@ -95,7 +94,7 @@ class Cache(Settings[redis.Redis | redis.RedisCluster]):
         tags: Iterable[str] = (),
     ) -> dict[K, T]: ...
     @overload
-    def get_or_load_many(
+    def get_or_load_many[K, T](
         self,
         ids: Iterable[K],
         loader: Callable[[list[K]], Mapping[K, T | None]],
@@ -104,7 +103,7 @@ class Cache(Settings[redis.Redis | redis.RedisCluster]):
         ttl: float | None = None,
         tags: Iterable[str] = (),
     ) -> dict[K, T]: ...
-    def get_or_load_many(
+    def get_or_load_many[K](
         self,
         ids: Iterable[K],
         loader: Callable[[list[K]], Mapping[K, Any]],
@@ -168,7 +167,7 @@ class AsyncCache(Settings[redis.asyncio.Redis | redis.asyncio.RedisCluster]):
     _runtime = Tasks
 
     @overload
-    async def get_or_load(
+    async def get_or_load[T](
         self,
         key: str,
         loader: Callable[[], Awaitable[Loaded[T]]],
@@ -177,7 +176,7 @@ class AsyncCache(Settings[redis.asyncio.Redis | redis.asyncio.RedisCluster]):
         tags: Iterable[str] = (),
     ) -> T: ...
     @overload
-    async def get_or_load(
+    async def get_or_load[T](
         self,
         key: str,
         loader: Callable[[], Awaitable[Loaded[T] | None]],
@@ -186,10 +185,10 @@ class AsyncCache(Settings[redis.asyncio.Redis | redis.asyncio.RedisCluster]):
         tags: Iterable[str] = (),
     ) -> T | None: ...
     @overload
-    async def get_or_load(
+    async def get_or_load[T](
         self, key: str, loader: Callable[[], Awaitable[T]], *, ttl: float | None = None, tags: Iterable[str] = ()
     ) -> T: ...
-    async def get_or_load(
+    async def get_or_load[T](
         self,
         key: str,
         loader: Callable[[], Awaitable[T]],
@@ -202,7 +201,7 @@ class AsyncCache(Settings[redis.asyncio.Redis | redis.asyncio.RedisCluster]):
         return cast(T, await core.get(core.runtime, self._request(key, loader, ttl, tags)))
 
     @overload
-    async def get_or_load_many(
+    async def get_or_load_many[K, T](
         self,
         ids: Iterable[K],
         loader: Callable[[list[K]], Awaitable[Mapping[K, Loaded[T] | None]]],
@@ -212,7 +211,7 @@ class AsyncCache(Settings[redis.asyncio.Redis | redis.asyncio.RedisCluster]):
         tags: Iterable[str] = (),
     ) -> dict[K, T]: ...
     @overload
-    async def get_or_load_many(
+    async def get_or_load_many[K, T](
         self,
         ids: Iterable[K],
         loader: Callable[[list[K]], Awaitable[Mapping[K, T | None]]],
@@ -221,7 +220,7 @@ class AsyncCache(Settings[redis.asyncio.Redis | redis.asyncio.RedisCluster]):
         ttl: float | None = None,
         tags: Iterable[str] = (),
     ) -> dict[K, T]: ...
-    async def get_or_load_many(
+    async def get_or_load_many[K](
         self,
         ids: Iterable[K],
         loader: Callable[[list[K]], Awaitable[Mapping[K, Any]]],

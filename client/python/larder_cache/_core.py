@@ -19,17 +19,17 @@ from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import KW_ONLY, dataclass, field
 from time import monotonic
-from typing import TYPE_CHECKING, Any, ClassVar, Generic
+from typing import Any, ClassVar
 
 from redis.exceptions import NoPermissionError, ReadOnlyError, RedisError, ResponseError
 
 from ._requests import Reply, Request, Serializer, checked_ttl, encode_tags
-from ._runtime import Command, Runtime, Signal, T, Tasks, Threads, Work
+from ._runtime import Command, Runtime, Signal, Tasks, Threads, Work
 from ._server import PROBE_INTERVAL, Server, Unavailable, identity_of
 from ._values import ABSENT, SPRING_NULL, escape, unescape
 
-if TYPE_CHECKING:
-    from ._local import LocalCopies
+# Only applications with local copies pay for importing cachetools.
+lazy from ._local import LocalCopies
 
 log = logging.getLogger("larder_cache")
 
@@ -39,7 +39,7 @@ DELETE_WAIT = 5
 PENDING_MAX = 10_000
 FRESH = (b"hit", b"negative")
 SERVED = (*FRESH, b"stale")
-UNUSABLE: Any = object()
+UNUSABLE = sentinel("UNUSABLE")
 
 # Orders events in the process. Two readings of a clock may be equal.
 tick = itertools.count(1).__next__
@@ -78,7 +78,7 @@ def is_refused(error: RedisError) -> bool:
 
 
 @dataclass(eq=False, repr=False)
-class Settings(Generic[T]):
+class Settings[T]:
     """Takes the client's addresses and settings, and connects on first use. Times are in seconds."""
 
     redis_client: T
@@ -117,7 +117,7 @@ class Settings(Generic[T]):
         self._joined = Core(self)
 
     @property
-    def _core(self) -> "Core":
+    def _core(self) -> Core:
         loop = None if self._runtime.blocks else asyncio.get_running_loop()
         core = self._joined
         if core.loop is not loop or self not in core.users:
@@ -162,7 +162,7 @@ class Core:
         self.failing_since: dict[str, float] = {}
         self.reset()
 
-    def join(self, cache: Settings[Any], loop: asyncio.AbstractEventLoop | None) -> "Core":
+    def join(self, cache: Settings[Any], loop: asyncio.AbstractEventLoop | None) -> Core:
         """Adds the cache to an equal core or, without one, to this one."""
         with cores_lock:
             equal = (each for each in cores if each.identity == self.identity and not each.server.is_closed)
@@ -226,11 +226,9 @@ class Core:
         if reply.status in (b"stale", b"down"):
             self.count(cache, "stale" if reply.status == b"stale" else "server_errors")
 
-    def copies_of(self, cache: Settings[Any]) -> "LocalCopies":
+    def copies_of(self, cache: Settings[Any]) -> LocalCopies:
         name = (cache.prefix, cache.local_bytes, cache.local_age)
         if name not in self.copies:
-            from ._local import LocalCopies  # Other applications need not import cachetools.
-
             self.copies.setdefault(name, LocalCopies(self.server, cache.prefix.encode(), *name[1:], self.report))
         return self.copies[name]
 
@@ -648,7 +646,7 @@ class Core:
         tags = encode_tags(names)
         if len(tags) > 1 and tags[-1].upper() == b"SOFT":  # The server would take it for the option.
             tags += (b"\0",)
-        flights = itertools.chain(*self.flights.copy().values())
+        flights = [*of_key for of_key in self.flights.copy().values()]
         await self.overtake(each.request.key for each in flights if {*tags} & {*each.request.tags})
         for lease, (flight, _) in self.leases.copy().items():
             if {*tags} & {*flight.request.tags}:  # An older server learns a load's tags only from its fill.

@@ -20,7 +20,7 @@ from ._runtime import THREADS, run
 WSGI_HANDLERS = ("WSGIHandler.__call__", "ClientHandler.__call__")
 
 # A server, and a key that stands for a fragment or for all keys of a URL.
-Subject = tuple[Core, bytes]
+type Subject = tuple[Core, bytes]
 
 
 @dataclass(eq=False)

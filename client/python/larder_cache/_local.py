@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 from cachetools import LRUCache
 from redis import exceptions
 
-from ._runtime import Runtime, Signal, T, Work
+from ._runtime import Runtime, Signal, Work
 from ._server import Address, Server, fields
 
 # What an entry needs beside its key and value.
@@ -82,7 +82,7 @@ class LocalCopies:
     def _address(self, key: bytes) -> Address:
         return self.server.shard(key) if self.server.routes else None
 
-    async def share(self, caller: Runtime, keys: list[bytes], fetch: Callable[[bool], Work[T]]) -> T:
+    async def share[T](self, caller: Runtime, keys: list[bytes], fetch: Callable[[bool], Work[T]]) -> T:
         """Runs `fetch` after the running fetches of the keys. It learns whether there were any, which leave copies."""
         own = Signal()
         with self.lock:
@@ -168,7 +168,7 @@ class LocalCopies:
                 except (exceptions.ResponseError, exceptions.AuthenticationError) as error:
                     self.report(type(error)(f"there are no local copies: {error}"))
                     pause *= 10
-                except (exceptions.RedisError, OSError):
+                except exceptions.RedisError, OSError:
                     pass  # The requests report an outage.
                 finally:
                     if address in self.tracked:

@@ -40,7 +40,7 @@ class Stats:
 
 
 class Request(NamedTuple):
-    cache: "Settings[Any]"
+    cache: Settings[Any]
     key: bytes
     loader: Any
     ttl: float
@@ -49,7 +49,7 @@ class Request(NamedTuple):
     # Whether the loader has chosen the TTL, which then also holds for None.
     has_own_ttl: bool = False
 
-    def with_result(self, result: Any) -> tuple["Request", bytes]:
+    def with_result(self, result: Any) -> tuple[Request, bytes]:
         """Encodes what a loader has returned, and takes over the TTL and tags that it has chosen."""
         if not isinstance(result, Loaded):
             return self, self.cache._encode(result)
@@ -87,11 +87,11 @@ class Reply(NamedTuple):
     fresh_ms: int | None = None
 
     @staticmethod
-    def of_get(data: bytes | None) -> "Reply":
+    def of_get(data: bytes | None) -> Reply:
         return Reply(b"plain" if data is None else b"hit", data)
 
     @staticmethod
-    def of_cache_get(reply: Any) -> "Reply":
+    def of_cache_get(reply: Any) -> Reply:
         found = fields(reply)
         return Reply(found[b"status"], found[b"value"], found[b"token"], found.get(b"stale-ttl", -1), found[b"ttl"])
 

@@ -11,11 +11,10 @@ import time
 from collections.abc import Callable, Coroutine
 from concurrent import futures
 from contextlib import suppress
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
-T = TypeVar("T")
-Work = Coroutine[Any, Any, T]
-Command = tuple[Any, ...]
+type Work[T] = Coroutine[Any, Any, T]
+type Command = tuple[Any, ...]
 TIMEOUT_STEPS = 20
 
 
@@ -27,7 +26,7 @@ class Signal(futures.Future[None]):
         self.set_running_or_notify_cancel()  # A cancelled waiter must not cancel the others.
 
 
-def run(work: Work[T]) -> T:
+def run[T](work: Work[T]) -> T:
     try:
         work.send(None)
     except StopIteration as end:
@@ -46,10 +45,8 @@ class Threads:
     def spawn(self, work: Work[Any]) -> None:
         try:
             threading.Thread(target=run, args=(work,), name="larder-cache", daemon=True).start()
-        except RuntimeError:  # Python refuses new threads while it exits.
+        except PythonFinalizationError:
             work.close()
-            if threading.main_thread().is_alive():
-                raise
 
     async def resolve(self, result: Any) -> Any:
         return result
@@ -60,10 +57,10 @@ class Threads:
     async def wait(self, signal: Signal, seconds: float) -> None:
         futures.wait([signal], seconds)
 
-    def shield(self, work: Work[T], abandoned: Callable[[T], None] | None = None) -> Work[T]:
+    def shield[T](self, work: Work[T], abandoned: Callable[[T], None] | None = None) -> Work[T]:
         return work
 
-    def limit(self, work: Callable[[], Work[T]], connection: Any, seconds: float) -> Work[T]:
+    def limit[T](self, work: Callable[[], Work[T]], connection: Any, seconds: float) -> Work[T]:
         if not connection._sock:
             connection.connect()
         connection._sock.settimeout(seconds)
@@ -82,7 +79,7 @@ class Tasks:
     def __init__(self) -> None:
         self.running: set[asyncio.Future[Any]] = set()
 
-    def spawn(self, work: Work[T]) -> asyncio.Future[T]:
+    def spawn[T](self, work: Work[T]) -> asyncio.Future[T]:
         task = asyncio.create_task(work)
         self.running.add(task)
         task.add_done_callback(self.running.discard)
@@ -96,7 +93,7 @@ class Tasks:
             async with asyncio.timeout(seconds):
                 await asyncio.wrap_future(signal)
 
-    async def shield(self, work: Work[T], abandoned: Callable[[T], None] | None = None) -> T:
+    async def shield[T](self, work: Work[T], abandoned: Callable[[T], None] | None = None) -> T:
         """Completes `work` even if the caller is cancelled, and then passes the result to `abandoned`.
 
         An interrupted request would close its connection, and so end the leases of other callers.
@@ -116,7 +113,7 @@ class Tasks:
     async def receive(self, connection: Any, seconds: float) -> Any:
         return await connection.read_response(timeout=seconds, disconnect_on_error=False)
 
-    async def limit(self, work: Callable[[], Work[T]], connection: Any, seconds: float) -> T:
+    async def limit[T](self, work: Callable[[], Work[T]], connection: Any, seconds: float) -> T:
         """Limits silence. It is counted in steps, so that a blocked event loop is not taken for a silent server."""
         timer: asyncio.TimerHandle
 
@@ -136,5 +133,5 @@ class Tasks:
                 timer.cancel()
 
 
-Runtime = Threads | Tasks
+type Runtime = Threads | Tasks
 THREADS = Threads()

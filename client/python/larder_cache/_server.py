@@ -18,7 +18,7 @@ from redis.crc import REDIS_CLUSTER_HASH_SLOTS, key_slot
 from ._runtime import Command, Runtime, Signal, Work
 
 # None is the address of a plain client, or a shard that is not known.
-Address = tuple[str, int] | None
+type Address = tuple[str, int] | None
 
 CONNECTIONS_MAX = 32
 REDIRECTS_MAX = 5
@@ -130,7 +130,7 @@ class Server:
         shard = self.shard(key)
         try:
             return await self._route(shard, command, key)
-        except (exceptions.AuthenticationError, Unavailable):
+        except exceptions.AuthenticationError, Unavailable:
             raise
         except FAULTS as cause:
             # An invalidation needs all shards, so its failure says nothing about this one.
@@ -230,7 +230,7 @@ class Server:
             if connection:
                 try:
                     return await self._exchange(connection, commands, idle)
-                except (exceptions.ConnectionError, exceptions.ReadOnlyError):
+                except exceptions.ConnectionError, exceptions.ReadOnlyError:
                     # The server may have closed an idle connection. A SET is meant for Redis, not for its successor.
                     if commands[-1][0] == "SET":
                         raise

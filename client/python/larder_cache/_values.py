@@ -2,9 +2,6 @@
 
 from collections.abc import Iterable
 from dataclasses import KW_ONLY, dataclass
-from typing import Generic, TypeVar
-
-V_co = TypeVar("V_co", covariant=True)
 
 ABSENT = b"\0absent"
 # What Spring caches for null, whatever its serializer.
@@ -14,10 +11,10 @@ TWO_ZEROS = b"\0\0"
 
 
 @dataclass(frozen=True)
-class Loaded(Generic[V_co]):
+class Loaded[T]:
     """A loader's value with its own lifetime in seconds, and with tags beside those of the call."""
 
-    value: V_co
+    value: T
     _: KW_ONLY
     ttl: float | None = None
     tags: Iterable[str] = ()

@@ -26,7 +26,7 @@ from ._django_keys import PAGE_PREFIXES
 from ._django_options import MissOnError
 from ._django_pages import Pages
 from ._requests import Request
-from ._runtime import THREADS, T, Tasks, Work, run
+from ._runtime import THREADS, Tasks, Work, run
 from ._server import CONNECTIONS_MAX, FAULTS, Unavailable, fields
 
 __all__ = ["LarderCache"]
@@ -39,7 +39,7 @@ executor = functools.cache(lambda pid: ThreadPoolExecutor(CONNECTIONS_MAX, "lard
 class _ThreadedTasks(Tasks):
     """Waits on the event loop, but sends from threads, since OPTIONS describe blocking connections."""
 
-    def spawn(self, work: Work[T]) -> asyncio.Future[T]:
+    def spawn[T](self, work: Work[T]) -> asyncio.Future[T]:
         return asyncio.wrap_future(executor(os.getpid()).submit(run, work))
 
 
@@ -182,7 +182,7 @@ class LarderCache(RedisCache):
         server = self._core.server
         return bool(server.outages) and any(server.outage(self._key(key, version)) for key in keys)
 
-    def _read(self, read: Callable[[], T], keys: list[Any], version: int | None, miss: T) -> T:
+    def _read[T](self, read: Callable[[], T], keys: list[Any], version: int | None, miss: T) -> T:
         """Returns `miss` in an outage if the site has asked for that. A false miss could open a lock or lift a limit."""
         if not self._miss_on_error.covers(keys):
             return read()

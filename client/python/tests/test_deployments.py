@@ -155,8 +155,8 @@ def test_the_last_cache_closes_the_connections(node):
 def test_a_cache_works_at_exit_and_does_not_delay_it(node):
     program = f"""
 import atexit, threading, redis, larder_cache
-def refuse(thread):  # As Python 3.12 does.
-    raise RuntimeError("can't create new thread at interpreter shutdown")
+def refuse(thread):  # As Python does during its finalization.
+    raise PythonFinalizationError("can't create new thread at interpreter shutdown")
 def work(port):
     cache = larder_cache.Cache(redis.Redis("{HOST}", port), on_error=id)
     print(cache.get_or_load("k", lambda: 1))

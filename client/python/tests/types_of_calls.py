@@ -9,6 +9,10 @@ def find(id: int) -> Loaded[str] | None:
     return Loaded("v") if id else None
 
 
+def widen(loaded: Loaded[str]) -> Loaded[object]:
+    return loaded
+
+
 def blocking(cache: Cache) -> None:
     assert_type(cache.get_or_load("k", lambda: 1), int)
     assert_type(cache.get_or_load("k", lambda: Loaded(1, ttl=5)), int)
