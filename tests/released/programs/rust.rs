@@ -27,7 +27,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let best: Vec<(String, f64)> = client.zrange("scores", 0, 9).arg(("REV", "WITHSCORES")).await?;
     assert_eq!(best[0], ("bob".to_owned(), 2.0));
 
-    let both: (i64, String) = client.pipeline().then(cmd("INCR").key("n")).then(cmd("GET").key("greeting")).run().await?;
+    let both: (i64, String) =
+        client.pipeline().then(cmd("INCR").key("n")).then(cmd("GET").key("greeting")).run().await?;
     assert_eq!(both, (1, "hello".to_owned()));
     let sums: (i64, i64) = client.transaction().then(cmd("INCR").key("n")).then(cmd("INCR").key("n")).run().await?;
     assert_eq!(sums, (2, 3));
@@ -42,7 +43,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     let users: Cache<Json<User>> = client.cache("user:").ttl(Duration::from_secs(300)).near(1 << 20).build().await?;
     for _ in 0..2 {
-        let user = users.get_or_load(42, || async { Ok::<_, std::io::Error>(Some(Json(User { name: "ann".into() }))) }).await?;
+        let user = users
+            .get_or_load(42, || async { Ok::<_, std::io::Error>(Some(Json(User { name: "ann".into() }))) })
+            .await?;
         assert!(matches!(user, Some(Json(User { name })) if name == "ann"));
     }
     users.remove(42).await?;
