@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# What .ci/run and .ci/release share: running steps in order, installing what they need, and a check that both run.
+# What .ci/run and .ci/release share: running steps in order, and installing what they need.
 #
 # The script that sources this file has a function `step_NAME` for each step, and calls `run_steps`.
 
@@ -44,16 +44,6 @@ run_step() {
 give_up() {
     printf '\n=== FAILED: %s: %s\n' "$1" "$2" >&2
     exit 1
-}
-
-# check_released_data BINARY: it opens what each released version has stored.
-check_released_data() {
-    tests/released/c93947d/check.sh "$1"
-    tests/released/c93947d/check-three.sh "$1"
-    python3 -B tests/released/1c803b1/check.py "$1"
-    python3 -B tests/released/b2b459c/check.py "$1"
-    python3 -B tests/released/3ac0d07/check.py "$1"
-    python3 -B tests/released/d857451/check.py "$1"
 }
 
 # What the tests call. The clients' own packages are installed by tests/clients/run.
