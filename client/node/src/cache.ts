@@ -116,7 +116,7 @@ export class Cache<C extends Codec = JSON> {
     const broadcast = connect && new Broadcast(connect, this.#options.serverTimeoutMs);
     this.#invalidations = new Removals((tag) => {
       if (!broadcast) return this.#nodeOf(tag).send(["CACHE.INVALIDATE", tag]);
-      return broadcast.invalidate(tag, [...this.#nodes.values()].find((node) => node.outage)?.outage);
+      return broadcast.invalidate(tag, this.#nodes.values().find((node) => node.outage)?.outage);
     }, closed);
     const onRecovery = () => void Promise.all([this.#deletions.repeat(), this.#invalidations.repeat()]);
     this.#context = { driver, closed, timeoutMs: this.#options.serverTimeoutMs, onOutage: this.#report.bind(this), onRecovery };
@@ -283,9 +283,7 @@ export class Cache<C extends Codec = JSON> {
 
   #joinLookup(call: Call): Promise<Lookup> {
     const send = () => (this.#unsentLookups.delete(call.key), this.#lookUp(call));
-    const lookup = this.#unsentLookups.get(call.key) ?? Promise.resolve().then(send);
-    this.#unsentLookups.set(call.key, lookup);
-    return lookup;
+    return this.#unsentLookups.getOrInsertComputed(call.key, () => Promise.resolve().then(send));
   }
 
   async #lookUp(call: Call, mode: Mode = "LEASE"): Promise<Lookup> {
@@ -349,15 +347,14 @@ export class Cache<C extends Codec = JSON> {
     if (load?.isLoaded) return Promise.resolve({ status: "wait", load });
     const shared = this.#polls.get(call.key);
     if (shared) return Object.assign(shared, { since: Math.min(shared.since, since) }).lookup;
-    let cancel = ignore;
-    const cancelled = new Promise<Lookup>((resolve) => (cancel = () => resolve({ status: "wait" })));
+    const { promise: cancelled, resolve } = Promise.withResolvers<Lookup>();
     const lookup = within(Math.min(POLL_MS_MIN + (performance.now() - since) / 10, POLL_MS_MAX), cancelled).then(async (early) => {
       since = this.#polls.get(call.key)?.since ?? since;
       this.#polls.delete(call.key);
       const reply = early ?? (await this.#lookUp(call));
       return reply.status === "wait" && performance.now() - since < this.#options.waitMaxMs ? this.#poll(call, since) : reply;
     });
-    this.#polls.set(call.key, { lookup, since, cancel });
+    this.#polls.set(call.key, { lookup, since, cancel: () => resolve({ status: "wait" }) });
     return lookup;
   }
 
@@ -399,8 +396,6 @@ export class Cache<C extends Codec = JSON> {
         await node.send(["SET", key, result.text, "PX", this.#jittered(result.ttlMs)]).catch((error) => this.#offline(error));
       }
       if (this.#loads.get(key) === load) this.#loads.delete(key);
-      // While it is enabled, it slows down every promise of the process.
-      if (this.#loads.size === 0) this.#currentLoad.disable();
       return result;
     };
     const sharedUntil = performance.now() + this.#options.waitMaxMs;

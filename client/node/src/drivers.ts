@@ -80,12 +80,12 @@ export class Connection {
   isOpen = true;
   #unanswered = 0;
   readonly #idleTimer = setTimeout(() => this.#unanswered > 0 || this.close(), IDLE_MS_MAX).unref();
-  #onEnd = ignore;
+  readonly #end = Promise.withResolvers<true>();
   readonly ready: Promise<unknown>;
-  readonly ended = new Promise<true>((resolve) => (this.#onEnd = () => ((this.isOpen = false), resolve(true))));
+  readonly ended = this.#end.promise;
 
   constructor(private readonly client: Connectable, private readonly call: Driver["send"]) {
-    this.ready = client.on("error", () => this.close()).on("end", this.#onEnd).connect();
+    this.ready = client.on("error", () => this.close()).on("end", () => this.#onEnd()).connect();
   }
 
   subscribe(channel: string, listener: Listener): Promise<unknown> {
@@ -102,6 +102,11 @@ export class Connection {
     clearTimeout(this.#idleTimer);
     if (this.isOpen) Promise.resolve().then(() => this.client.disconnect()).catch(ignore);
     this.#onEnd();
+  }
+
+  #onEnd(): void {
+    this.isOpen = false;
+    this.#end.resolve(true);
   }
 }
 

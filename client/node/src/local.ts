@@ -80,7 +80,7 @@ export class LocalCopies {
     const { driver, timeoutMs } = this.context;
     if (!this.#isTracked.has(address) && (address || !driver.connect)) {
       const attempt = new Promise<void>((onAttempt) => void this.#listen(address, onAttempt));
-      if (!this.#firstAttempts.has(address)) this.#firstAttempts.set(address, within(timeoutMs, attempt));
+      return this.#firstAttempts.getOrInsertComputed(address, () => within(timeoutMs, attempt));
     }
     return this.#firstAttempts.get(address);
   }

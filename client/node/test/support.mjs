@@ -42,9 +42,9 @@ export async function until(holds) {
 
 /** A loader that counts its calls and ends when the test says so. */
 export function gate() {
-  const loader = () => (loader.calls++, result);
-  const result = new Promise((resolve, reject) => Object.assign(loader, { resolve, reject, calls: 0 }));
-  return loader;
+  const { promise, resolve, reject } = Promise.withResolvers();
+  const loader = () => (loader.calls++, promise);
+  return Object.assign(loader, { resolve, reject, calls: 0 });
 }
 
 // Below the ephemeral range, so that no connection takes the port of a stopped server.
