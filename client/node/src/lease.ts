@@ -15,7 +15,7 @@ export class Lease {
 
   /**
    * Renews the lease until the returned timer is cleared. After `limitMs`, it is left to expire. An invalidation of one
-   * of the tags ends it. An older server refuses them here, and checks only those of the fill.
+   * of the tags ends it.
    */
   keepAlive(limitMs: number, tags: readonly string[]): NodeJS.Timeout {
     if (tags.length > 0 && this.node.canRenew) {

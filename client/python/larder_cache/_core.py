@@ -436,7 +436,7 @@ class Core:
         return await self.renew(key, token, LEASE_MS)
 
     async def begin_loads(self, caller: Runtime, loads: list[tuple[Flight, int]]) -> None:
-        """Holds the leases with these tokens, and tells the server their tags. An older server refuses that."""
+        """Holds the leases with these tokens, and tells the server their tags."""
         commands = []
         for flight, token in loads:
             cache, key, *_ = flight.request
@@ -648,9 +648,6 @@ class Core:
             tags += (b"\0",)
         flights = [*of_key for of_key in self.flights.copy().values()]
         await self.overtake(each.request.key for each in flights if {*tags} & {*each.request.tags})
-        for lease, (flight, _) in self.leases.copy().items():
-            if {*tags} & {*flight.request.tags}:  # An older server learns a load's tags only from its fill.
-                self.abandon(*lease)
         try:
             return await self._remove("CACHE.INVALIDATE", tags) if tags else 0
         except ResponseError as error:

@@ -93,7 +93,7 @@ class Reply(NamedTuple):
     @staticmethod
     def of_cache_get(reply: Any) -> Reply:
         found = fields(reply)
-        return Reply(found[b"status"], found[b"value"], found[b"token"], found.get(b"stale-ttl", -1), found[b"ttl"])
+        return Reply(found[b"status"], found[b"value"], found[b"token"], found[b"stale-ttl"], found[b"ttl"])
 
     @property
     def set_condition(self) -> Command:
