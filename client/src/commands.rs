@@ -61,10 +61,6 @@ pub use sorted_sets::SortedSetCommands;
 pub use streams::StreamCommands;
 pub use strings::StringCommands;
 
-/// Deprecated: use [`BlockingCommands`].
-// rustc ignores `#[deprecated]` on a re-export, and a trait has no other kind of alias.
-pub use blocking::BlockingCommands as WaitingCommands;
-
 /// Generates a trait from rows of: a method, its arguments with their kinds, the type of the reply, and the command.
 /// For a generic reply, the row also has a typical type for the example.
 ///

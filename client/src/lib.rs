@@ -100,11 +100,6 @@ pub use {
     transaction::Transaction,
 };
 
-/// The former name of [`ErrorReply`].
-#[cfg(feature = "async")]
-#[deprecated(note = "renamed to `ErrorReply`")]
-pub type Refusal = ErrorReply;
-
 /// Runs the examples in the user documentation.
 #[cfg(all(doctest, feature = "async"))]
 #[doc = include_str!("../guide.md")]

@@ -127,7 +127,7 @@ impl CacheServer {
         let Some(token) = token else { return };
         let granted_at = Instant::now();
         if !tags.is_empty() {
-            // An older server refuses this, and checks the tags of the fill.
+            // If this is lost, the server still checks the tags of the fill.
             let renewal = cmd("CACHE.RENEW").key(&key).arg((token, time_ms, "TAGS", tags.len(), &*tags));
             let _ = self.run_in_background(renewal).await;
         }

@@ -110,10 +110,11 @@ pub(super) fn explained(error: io::Error) -> io::Error {
     io::Error::new(error.kind(), text)
 }
 
-/// The content of a PEM file, without byte order marks.
+/// The content of a PEM file, without the byte order marks of files that were joined.
 fn read_text(file: &str) -> Result<Vec<u8>, Error> {
     let bytes = std::fs::read(file).map_err(|error| Error::Config(format!("cannot read {file}: {error}")))?;
-    Ok(String::from_utf8_lossy(&bytes).replace('\u{feff}', "").into_bytes())
+    let (text, ..) = encoding_rs::UTF_8.decode(&bytes);
+    Ok(text.replace('\u{feff}', "").into_bytes())
 }
 
 fn read_certificates(file: &str) -> Result<Vec<CertificateDer<'static>>, Error> {

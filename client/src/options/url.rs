@@ -299,25 +299,11 @@ fn decoded(text: &str) -> Result<String, Error> {
 /// An error that lists the valid names, and suggests the most similar one.
 fn unknown(kind: &str, name: &str, known: impl Iterator<Item = &'static str>) -> Error {
     let known: Vec<&str> = known.collect();
-    let nearest = known.iter().map(|known| (edit_distance(name, known), known)).min();
+    let nearest = known.iter().map(|known| (strsim::osa_distance(name, known), known)).min();
     let suggestion =
         nearest.filter(|(distance, _)| *distance <= 2).map(|(_, known)| format!("; did you mean '{known}'?"));
     let suggestion = suggestion.unwrap_or_else(|| ".".to_owned());
     Error::Config(format!("unknown {kind} '{name}'{suggestion} Valid {kind}s: {}", known.join(", ")))
-}
-
-/// The edit distance: how many letters to change, insert or delete to turn `a` into `b`.
-fn edit_distance(a: &str, b: &str) -> usize {
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (at, byte) in a.bytes().enumerate() {
-        let mut diagonal = std::mem::replace(&mut row[0], at + 1);
-        for (column, other) in b.bytes().enumerate() {
-            let changed = diagonal + usize::from(byte != other);
-            diagonal = row[column + 1];
-            row[column + 1] = changed.min(diagonal + 1).min(row[column] + 1);
-        }
-    }
-    row[b.len()]
 }
 
 #[cfg(test)]

@@ -89,10 +89,11 @@ fn a_redis_conf_without_a_policy_evicts_nothing() {
 }
 
 #[test]
-fn an_empty_query_causes_a_warning() {
+fn an_empty_query_stops_the_start() {
     let origins = "[origin.shop]\nurl = 'sqlite:shop.db'\n[[rule]]\npattern = 'all'\norigin = 'shop'\nquery = ' '\n";
-    let node = launch("--origins origins.toml").file("shop.db", "").file("origins.toml", origins).node();
-    wait_until("the warning is logged", || node.log().contains("origins.toml:6: query: the statement is empty"));
+    let ended = launch("--origins origins.toml").file("shop.db", "").file("origins.toml", origins).run();
+    assert_eq!(ended.status.code(), Some(1));
+    assert!(ended.stderr.contains("origins.toml:6: query: the statement is empty"), "{ended:?}");
 }
 
 #[test]

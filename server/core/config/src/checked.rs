@@ -2,7 +2,6 @@
 
 use super::machine::HostResources;
 use super::memory;
-use super::no_effect::INVALID_IS_SKIPPED;
 use super::node_address::{NodeAddress, parse_node_addresses};
 use super::raw::{ConfigError, RawConfig, RawSetting};
 use super::site_peers::{SITE_PEERS_MAX, check_site_name};
@@ -12,7 +11,6 @@ use super::typed::Typed;
 use super::value::{BindAddress, RuleLine, SettingValue, UserLine};
 use super::{spelling, system_values};
 use larder_rules::RulePolicy;
-use larder_rules::rule_set::check_prefix;
 use std::collections::BTreeSet;
 
 /// The values of all settings, in the order of the table.
@@ -88,7 +86,7 @@ pub fn check(raw: &RawConfig, machine: &HostResources) -> (SettingValues, Vec<Co
                 None => check_entry(entry, current, machine)
                     .and_then(|value| add_entry(entry, value, is_same_source, current, &mut names)),
             };
-            errors.extend(added.err().filter(|_| !INVALID_IS_SKIPPED.contains(&id.row().name)));
+            errors.extend(added.err());
             rank = Some(entry.source.precedence());
         }
         // Their order has no meaning. Sorted, the same users or rules are equal values.
@@ -298,19 +296,7 @@ pub fn notices(raw: &RawConfig, values: &SettingValues, machine: &HostResources)
         Some(format!("{origin}: '{}' {}", id.row().name, id.row().caveat().or_else(unusable)?))
     };
     let notices = SettingId::all().filter(is_changed).filter_map(notice);
-    notices
-        .chain(skipped_values(raw, values, machine))
-        .chain(unlikely_memory_limit(raw, values, machine))
-        .chain(missing_databases(raw, values))
-        .chain(rules_without_keys(raw, values))
-        .collect()
-}
-
-/// A notice for each invalid value that [`check`] skips.
-fn skipped_values(raw: &RawConfig, values: &SettingValues, machine: &HostResources) -> Vec<String> {
-    let entries = raw.entries.iter().filter(|entry| INVALID_IS_SKIPPED.contains(&entry.id.row().name));
-    let errors = entries.filter_map(|entry| check_entry(entry, values.get(entry.id), machine).err());
-    errors.map(|error| format!("{error}; the value is ignored")).collect()
+    notices.chain(unlikely_memory_limit(raw, values, machine)).chain(missing_databases(raw, values)).collect()
 }
 
 /// The store has room for this many databases.
@@ -322,14 +308,6 @@ fn missing_databases(raw: &RawConfig, values: &SettingValues) -> Option<String> 
     (wanted > DATABASES).then(|| {
         format!("{origin}: there are {DATABASES} databases, not {wanted}; SELECT {DATABASES} and above will fail")
     })
-}
-
-/// A warning for each rule whose prefix is meant as a pattern.
-fn rules_without_keys(raw: &RawConfig, values: &SettingValues) -> Vec<String> {
-    let id = known("rule");
-    let (Some(origin), SettingValue::Rules(rules)) = (raw.source_of(id), values.get(id)) else { return Vec::new() };
-    let errors = rules.iter().filter_map(|rule| check_prefix(rule.prefix.as_bytes()).err());
-    errors.map(|error| format!("{origin}: {error}. Until then, the rule has no effect")).collect()
 }
 
 /// Below this limit, Redis warns, too.
@@ -512,15 +490,10 @@ mod tests {
     }
 
     #[test]
-    fn invalid_values_that_earlier_versions_skip_cause_only_notices() {
-        for name in INVALID_IS_SKIPPED {
-            let raw = raw(&[(*name, "two words", true)]);
-            let (values, errors) = check(&raw, &MACHINE);
-            assert!(errors.is_empty(), "{errors:?}");
-            let found = notices(&raw, &values, &MACHINE);
-            assert!(found.len() == 1 && found[0].ends_with("; the value is ignored"), "{found:?}");
+    fn an_invalid_value_is_an_error_also_for_a_setting_without_effect() {
+        for name in ["lookahead", "hide-user-data-from-log", "cluster-databases"] {
+            assert_eq!(check(&raw(&[(name, "two words", true)]), &MACHINE).1.len(), 1, "{name}");
         }
-        assert_eq!(text(&[("lookahead", "8", false), ("lookahead", "0", true)], "lookahead"), "8");
     }
 
     #[test]

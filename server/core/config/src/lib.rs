@@ -33,6 +33,7 @@ mod suggest;
 pub mod system_values;
 pub mod table;
 mod toml_file;
+mod toml_rewrite;
 mod typed;
 pub mod value;
 
@@ -452,13 +453,9 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_as_the_prefix_of_a_rule_is_a_warning() {
-        let run = run(&["--rule", "hot:* lease on"], &[]);
-        assert_eq!(
-            run.notices,
-            ["--rule: 'hot:*' is a pattern, but rules take a prefix: use 'hot:' for all keys that begin with it. \
-              Until then, the rule has no effect"]
-        );
+    fn a_pattern_as_the_prefix_of_a_rule_is_an_error() {
+        let error = NodeConfig::embedded([("rule", "hot:* lease on")]).map(drop).unwrap_err().to_string();
+        assert!(error.contains("'hot:*' is a pattern, but rules take a prefix: use 'hot:'"), "{error}");
     }
 
     #[test]

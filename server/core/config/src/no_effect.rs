@@ -173,28 +173,6 @@ const OTHER_SERVERS: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// Settings that earlier versions of Larder skip, whatever their value. So that their configurations still start, an
-/// invalid value of these causes only a notice.
-pub const INVALID_IS_SKIPPED: &[&str] = &[
-    "aof-load-corrupt-tail-max-size",
-    "cluster-compatibility-sample-ratio",
-    "cluster-databases",
-    "cluster-slot-migration-handoff-max-lag-bytes",
-    "cluster-slot-migration-write-pause-timeout",
-    "commandlog-large-reply-max-len",
-    "commandlog-large-request-max-len",
-    "commandlog-reply-larger-than",
-    "commandlog-request-larger-than",
-    "hide-user-data-from-log",
-    "key-memory-histograms",
-    "lookahead",
-    "max-new-connections-per-cycle",
-    "max-new-tls-connections-per-cycle",
-    "prefetch-batch-max-size",
-    "replica-full-sync-buffer-limit",
-    "unixsocketgroup",
-];
-
 /// The starts of the settings of the modules that Redis and Valkey bundle.
 const MODULE_SETTINGS: &[&str] = &["bf-", "bf.", "cf-", "json.", "rejson.", "search-", "search.", "ts-"];
 

@@ -5,8 +5,9 @@ use super::machine::HostResources;
 use super::raw::{self, ConfigFile, ConfigFormat, ParsedSource, RawConfig, RawSetting, SettingSource};
 use super::table::SettingId;
 use super::value::SettingValue;
-use super::{redis_conf, toml_file};
+use super::{redis_conf, toml_file, toml_rewrite};
 use larder_base::{files, text_file};
+use std::collections::HashMap;
 use std::io;
 
 /// Why `CONFIG REWRITE` failed. The file is unchanged.
@@ -69,18 +70,26 @@ pub fn rewrite(
     }
     let new = match file.format {
         ConfigFormat::RedisConf => redis_conf::rewrite(&text, &changes),
-        ConfigFormat::Toml => toml_file::rewrite(&text, &changes).ok_or_else(cannot_edit)?,
+        ConfigFormat::Toml => toml_rewrite::rewrite(&text, &changes).ok_or_else(cannot_edit)?,
     };
     // The file belongs to the user. Check that the new text yields the right values before replacing it.
     let back = values_of(file, &new, machine)?;
     let meant =
         |id: SettingId| changes.iter().find(|(changed, _)| *changed == id).map_or(written.get(id), |(_, value)| value);
-    let has_crlf = bytes.windows(2).any(|pair| pair == b"\r\n");
-    let new = if has_crlf { new.replace('\n', "\r\n") } else { new };
-    match SettingId::all().all(|id| back.get(id) == meant(id)) {
-        true => Ok(files::replace(&file.path, new.as_bytes())?),
-        false => Err(cannot_edit()),
+    if !SettingId::all().all(|id| back.get(id) == meant(id)) {
+        return Err(cannot_edit());
     }
+    Ok(files::replace(&file.path, &encode_like(&bytes, &text, &new))?)
+}
+
+/// The bytes of a file with the `new` text. It keeps its line ends, and comments that are not UTF-8 keep their bytes.
+fn encode_like(old_bytes: &[u8], old: &str, new: &str) -> Vec<u8> {
+    let old_lines = text_file::decode_bytes(old_bytes).unwrap_or_default();
+    let originals: HashMap<&str, &[u8]> = old.split('\n').zip(old_lines.split(|byte| *byte == b'\n')).collect();
+    let lines: Vec<&[u8]> =
+        new.split('\n').map(|line| originals.get(line).copied().unwrap_or(line.as_bytes())).collect();
+    let has_crlf = old_bytes.windows(2).any(|pair| pair == b"\r\n");
+    lines.join(if has_crlf { &b"\r\n"[..] } else { b"\n" })
 }
 
 /// Whether an unchanged value is not written to the file: values from environment variables, and the directory, which
@@ -264,6 +273,13 @@ mod tests {
             "[memory]\n# much\nmaxmemory = \"50%\"\nmaxmemory-policy = \"allkeys-lru\"\n\n[network]\ntimeout = 9\n\n\
              [persistence]\nsave = [\"1 2\", \"3 4\"]\n"
         );
+    }
+
+    #[test]
+    fn a_comment_in_another_encoding_keeps_its_bytes() {
+        let old = b"# caf\xe9\r\nport 1\r\n";
+        let text = text_file::decode(old).unwrap();
+        assert_eq!(encode_like(old, &text, &text.replace("port 1", "port 2")), b"# caf\xe9\r\nport 2\r\n");
     }
 
     fn rules(lines: &[&str]) -> Vec<RuleLine> {

@@ -1,4 +1,4 @@
-//! Reads a `node.toml` with the `toml` crate, and writes changed settings back to it.
+//! Reads a `node.toml` with the `toml` crate.
 //!
 //! Settings are in their tables (`[memory]`, `maxmemory = "2gb"`) or at the top of the file. Memory sizes are strings
 //! with a unit, or numbers of bytes. Switches are `true` and `false`, or Redis's `"yes"` and `"no"`. Settings with
@@ -6,11 +6,8 @@
 
 use super::kind::SettingKind;
 use super::raw::{ConfigError, ParsedSource, RawSetting, SettingSource, split_args};
+use super::suggest;
 use super::table::{self, SETTINGS, SettingId};
-use super::value::{RuleLine, SettingValue};
-use super::{quoting, suggest};
-use std::collections::BTreeMap;
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use toml::Spanned;
@@ -203,197 +200,6 @@ fn decimal(integer: &DeInteger<'_>) -> Result<String, TomlValueError> {
     number.map(|number| number.to_string()).map_err(|_| TomlValueError::IntegerTooLarge)
 }
 
-/// Returns the text with the given settings changed. All other lines and comments are preserved.
-///
-/// `None` if the text is not TOML, or if its structure does not allow the change. The caller parses the result and
-/// compares the values.
-pub fn rewrite(text: &str, changes: &[(SettingId, SettingValue)]) -> Option<String> {
-    let mut text = text.to_owned();
-    for (id, value) in changes {
-        text = match value {
-            SettingValue::Rules(rules) => set_rules(&text, *id, rules)?,
-            value => set(&text, *id, &literal(value))?,
-        };
-    }
-    Some(text)
-}
-
-/// Sets the cache rules. Their tables stay as they are if the rule does, and are replaced or removed otherwise. New ones
-/// go to the end of the file.
-fn set_rules(text: &str, id: SettingId, rules: &[RuleLine]) -> Option<String> {
-    let is_header = |line: &str| {
-        let name = line.trim_start().strip_prefix("[[").and_then(|rest| rest.split_once("]]"));
-        name.is_some_and(|(name, _)| id.row().names().any(|own| own == name.trim()))
-    };
-    let lines: Vec<&str> = text.lines().collect();
-    let are_tables = lines.iter().any(|line| is_header(line));
-    if !are_tables && (rules.is_empty() || location_of(DeTable::parse(text).ok()?.get_ref(), id).is_some()) {
-        return set(text, id, &literal(&SettingValue::Rules(rules.to_vec())));
-    }
-    let mut out: Vec<String> = Vec::new();
-    let mut missing: BTreeMap<&str, &RuleLine> = rules.iter().map(|rule| (rule.prefix.as_str(), rule)).collect();
-    let mut at = 0;
-    while at < lines.len() {
-        if !is_header(lines[at]) {
-            out.push(lines[at].to_owned());
-            at += 1;
-            continue;
-        }
-        let end = section_end(&lines, at) + 1;
-        let table = lines[at..end].join("\n");
-        let words = rule_words(&table)?;
-        let words: Vec<&str> = words.iter().map(String::as_str).collect();
-        // The first table of a prefix gets all its fields, so later ones are removed.
-        match missing.remove(*words.first()?) {
-            Some(rule) if RuleLine::parse(&words).is_ok_and(|old| old == *rule) => out.push(table),
-            Some(rule) => out.push(rule_table(rule)),
-            None => {}
-        }
-        at = end;
-    }
-    for rule in missing.into_values() {
-        if out.last().is_some_and(|line| !line.is_empty()) {
-            out.push(String::new());
-        }
-        out.push(rule_table(rule));
-    }
-    Some(out.join("\n") + "\n")
-}
-
-/// The prefix and the fields in the text of a single table.
-fn rule_words(text: &str) -> Option<Vec<String>> {
-    let [entry] = <[_; 1]>::try_from(read(Path::new(""), text).entries).ok()?;
-    Some(entry.args)
-}
-
-fn rule_table(rule: &RuleLine) -> String {
-    let fields = rule.policy.written_fields();
-    let fields = fields.iter().map(|(name, value)| format!("\n{name} = {}", quoted(&quoting::quote(value))));
-    format!("[[rule]]\nprefix = {}{}", quoted(&rule.prefix), fields.collect::<String>())
-}
-
-/// Sets one value: in place if the file contains the setting, or else on a new line in its table.
-fn set(text: &str, id: SettingId, literal: &str) -> Option<String> {
-    let document = DeTable::parse(text).ok()?;
-    if let Some(location) = location_of(document.get_ref(), id) {
-        return Some([&text[..location.start], literal, &text[location.end..]].concat());
-    }
-    let (table, key) = (id.row().table, id.row().key());
-    let present = document.get_ref().iter().any(|(name, _)| name.get_ref() == table);
-    match header_of(text, table) {
-        Some(line) => {
-            let end = section_end(&text.lines().collect::<Vec<_>>(), line);
-            Some(with_line_after(text, end, &format!("{key} = {literal}")))
-        }
-        // The table is inline or uses dotted keys, and cannot be opened again. But any setting may be at the top of the
-        // file.
-        None if present => Some(format!("{} = {literal}\n{text}", id.row().name)),
-        None => {
-            let gap = if text.is_empty() || text.ends_with('\n') { "" } else { "\n" };
-            Some(format!("{text}{gap}\n[{table}]\n{key} = {literal}\n"))
-        }
-    }
-}
-
-/// The position of a setting's value, at the top or in its table.
-fn location_of(document: &DeTable<'_>, id: SettingId) -> Option<Range<usize>> {
-    let row = id.row();
-    let named = |(key, _): &(&Spanned<_>, &Spanned<DeValue<'_>>), name: &str| {
-        let key: &std::borrow::Cow<'_, str> = key.get_ref();
-        key.eq_ignore_ascii_case(name)
-    };
-    let at_top = document.iter().find(|pair| row.names().any(|name| named(pair, name)));
-    let in_table = |title: &str| {
-        let (_, table) = document.iter().find(|pair| named(pair, title))?;
-        let table = table.get_ref().as_table()?;
-        table.iter().find(|pair| named(pair, row.key()) || row.names().any(|name| named(pair, name)))
-    };
-    let (_, value) = at_top.or_else(|| in_table(row.table)).or_else(|| in_table("redis"))?;
-    Some(value.span())
-}
-
-/// The line number of a table's header.
-fn header_of(text: &str, table: &str) -> Option<usize> {
-    text.lines().position(|line| {
-        let name = line.trim().strip_prefix('[').and_then(|rest| rest.split_once(']'));
-        name.is_some_and(|(name, rest)| {
-            name.trim() == table && (rest.trim().is_empty() || rest.trim().starts_with('#'))
-        })
-    })
-}
-
-/// The last line with content in the section below a header.
-fn section_end(lines: &[&str], header: usize) -> usize {
-    let section = (header + 1..).zip(&lines[header + 1..]).take_while(|(_, line)| !line.trim_start().starts_with('['));
-    section
-        .filter(|(_, line)| !line.trim().is_empty() && !line.trim().starts_with('#'))
-        .last()
-        .map_or(header, |(at, _)| at)
-}
-
-fn with_line_after(text: &str, at: usize, line: &str) -> String {
-    let mut lines: Vec<&str> = text.lines().collect();
-    lines.insert(at + 1, line);
-    lines.join("\n") + "\n"
-}
-
-/// Formats a value as TOML.
-pub fn literal(value: &SettingValue) -> String {
-    match value {
-        SettingValue::Switch(on) => on.to_string(),
-        SettingValue::Whole(number) => number.to_string(),
-        SettingValue::OutputLimits(limits) => {
-            let groups = limits.classes().map(|(class, limit)| {
-                let (hard, soft) =
-                    (SettingValue::Memory(limit.hard).short_text(), SettingValue::Memory(limit.soft).short_text());
-                quoted(&format!("{class} {hard} {soft} {}", limit.soft_seconds))
-            });
-            format!("[{}]", groups.join(", "))
-        }
-        SettingValue::SavePoints(points) => {
-            let groups: Vec<String> = points.iter().map(|point| quoted(&point.args().join(" "))).collect();
-            format!("[{}]", groups.join(", "))
-        }
-        SettingValue::Choices(_)
-        | SettingValue::Addresses(_)
-        | SettingValue::Renames(_)
-        | SettingValue::SitePeers(_) => {
-            let args: Vec<String> = value.args().iter().map(|word| quoted(word)).collect();
-            format!("[{}]", args.join(", "))
-        }
-        SettingValue::Rules(rules) => {
-            let lines: Vec<String> = rules.iter().map(|rule| quoted(&rule.line())).collect();
-            format!("[{}]", lines.join(", "))
-        }
-        SettingValue::Users(users) => {
-            let lines: Vec<String> = users.iter().map(|user| quoted(&user.line())).collect();
-            format!("[{}]", lines.join(", "))
-        }
-        SettingValue::Percentiles(percentiles) => {
-            let numbers: Vec<String> = percentiles.iter().map(f64::to_string).collect();
-            format!("[{}]", numbers.join(", "))
-        }
-        SettingValue::Memory(_)
-        | SettingValue::Percent(_)
-        | SettingValue::Choice(_)
-        | SettingValue::Text(_)
-        | SettingValue::Events(_)
-        | SettingValue::FileMode(_) => quoted(&value.short_text()),
-    }
-}
-
-fn quoted(text: &str) -> String {
-    let mut quoted = String::from("\"");
-    for letter in text.chars() {
-        match letter {
-            '"' | '\\' => quoted.extend(['\\', letter]),
-            control if control.is_control() => quoted.push_str(&format!("\\u{:04X}", control as u32)),
-            other => quoted.push(other),
-        }
-    }
-    quoted + "\""
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -411,7 +217,6 @@ mod tests {
             assert!(parsed.errors[0].location.ends_with(":2"), "{}", parsed.errors[0]);
         }
     }
-    use crate::machine::HostResources;
 
     fn parse(text: &str) -> ParsedSource {
         read(Path::new("node.toml"), text)
@@ -482,43 +287,5 @@ mod tests {
     fn syntax_errors_report_the_line() {
         let found = errors("port = 1\nbind = \"abc\n");
         assert!(found[0].starts_with("node.toml:2: invalid TOML: "), "{}", found[0]);
-    }
-
-    fn rewritten(text: &str, name: &str, value: SettingValue) -> String {
-        rewrite(text, &[(table::find(name).unwrap(), value)]).unwrap()
-    }
-
-    #[test]
-    fn a_rewrite_preserves_other_lines() {
-        let text = "# mine\n[network]\nport = 7000 # the port\n\n[memory]\n# much\nmaxmemory = \"1gb\"  # enough\n";
-        let text = rewritten(text, "maxmemory", SettingValue::Memory(5 << 20));
-        let text = rewritten(&text, "timeout", SettingValue::Whole(4));
-        let text = rewritten(&text, "maxclients", SettingValue::Whole(7));
-        assert_eq!(
-            text,
-            "# mine\n[network]\nport = 7000 # the port\ntimeout = 4\n\n[memory]\n# much\nmaxmemory = \"5mb\"  # enough\n\n\
-             [clients]\nmaxclients = 7\n"
-        );
-    }
-
-    #[test]
-    fn a_rewrite_supports_inline_and_dotted_tables() {
-        let dotted = rewritten("network.port = 7000\n", "timeout", SettingValue::Whole(4));
-        assert_eq!(dotted, "timeout = 4\nnetwork.port = 7000\n");
-        let inline = rewritten("network = { port = 7000 }\n", "port", SettingValue::Whole(4));
-        assert_eq!(inline, "network = { port = 4 }\n");
-    }
-
-    #[test]
-    fn rewritten_values_parse_back() {
-        let machine = HostResources { memory: 1 << 33, cores: 3 };
-        for id in SettingId::all() {
-            let value = id.row().kind.default(&machine);
-            let text = rewrite("", &[(id, value.clone())]).unwrap();
-            let parsed = parse(&text);
-            assert!(parsed.errors.is_empty(), "{text}: {:?}", parsed.errors);
-            let words: Vec<&str> = parsed.entries[0].args.iter().map(String::as_str).collect();
-            assert_eq!(id.row().kind.check(&words, &value, &machine), Ok(value), "{text}");
-        }
     }
 }

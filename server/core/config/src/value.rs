@@ -100,18 +100,14 @@ pub struct RuleLine {
 }
 
 impl RuleLine {
-    /// Parses a prefix with alternating field names and values. A pattern is taken literally, as nodes must start with a
-    /// configuration that earlier versions accepted. They log a warning.
+    /// Parses a prefix with alternating field names and values.
     ///
     /// # Errors
     ///
     /// [`RuleError`], which says how to correct it.
     pub fn parse(words: &[&str]) -> Result<RuleLine, RuleError> {
         let (prefix, fields) = words.split_first().ok_or(RuleError::NoFields)?;
-        match check_prefix(prefix.as_bytes()) {
-            Ok(()) | Err(RuleError::PrefixIsPattern { .. }) => {}
-            Err(error) => return Err(error),
-        }
+        check_prefix(prefix.as_bytes())?;
         let policy = RulePolicy::parse(fields.iter().copied())?;
         Ok(RuleLine { prefix: (*prefix).to_owned(), policy })
     }

@@ -484,10 +484,9 @@ fn template(pattern: &mut KeyPattern, text: &str, fields: &Fields<'_>, field: &s
 
 fn statement(pattern: &mut KeyPattern, text: &str, fields: &Fields<'_>, field: &str) -> Parsed<Template> {
     if text.chars().all(|letter| letter.is_whitespace() || letter == ';') {
-        // No error, since earlier versions start with such a file.
         let advice =
             "the statement is empty, so it loads nothing; write one, such as SELECT * FROM users WHERE id = {id}";
-        tracing::warn!("{}", fields.invalid(field, advice));
+        return Err(fields.invalid(field, advice));
     }
     let template = template(pattern, text, fields, field)?;
     if template.holes.iter().any(|(before, _)| before.trim_end_matches('%').ends_with(['\'', '"'])) {

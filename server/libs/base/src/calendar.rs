@@ -1,53 +1,27 @@
 //! Converts Unix time to dates of the Gregorian calendar.
 
+use jiff::Timestamp;
 use std::fmt;
 
-const SECONDS_PER_DAY: u64 = 86_400;
-
-/// A date and time in UTC. Displays as `2013-05-24 00:00:00 UTC`.
+/// A date and time in UTC. Displays as `2013-05-24 00:00:00 UTC`, without allocating.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct UtcTime {
-    year: u64,
-    month: u64,
-    day: u64,
-    hour: u64,
-    minute: u64,
-    second: u64,
-}
+pub struct UtcTime(Timestamp);
 
 impl UtcTime {
-    /// Converts seconds since 1970. Every value is valid.
+    /// Converts seconds since 1970. Later times than the year 9999 count as its end.
     pub fn from_unix(seconds: u64) -> UtcTime {
-        // Counts from 1 March of the year 0, so that a leap day ends a year. The calendar repeats after an era of 400
-        // years.
-        let days = seconds / SECONDS_PER_DAY + 719_468;
-        let era = days / 146_097;
-        let day_of_era = days % 146_097;
-        let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-        let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-        let months_since_march = (5 * day_of_year + 2) / 153;
-        let month = (months_since_march + 2) % 12 + 1;
-        UtcTime {
-            year: era * 400 + year_of_era + u64::from(month <= 2),
-            month,
-            day: day_of_year - (153 * months_since_march + 2) / 5 + 1,
-            hour: seconds / 3600 % 24,
-            minute: seconds / 60 % 60,
-            second: seconds % 60,
-        }
+        UtcTime(Timestamp::from_second(seconds.try_into().unwrap_or(i64::MAX)).unwrap_or(Timestamp::MAX))
     }
 
     /// The basic format of ISO 8601, which sorts as text and is valid in file names: `20130524T000000Z`.
     pub fn basic_format(self) -> String {
-        let UtcTime { year, month, day, hour, minute, second } = self;
-        format!("{year:04}{month:02}{day:02}T{hour:02}{minute:02}{second:02}Z")
+        self.0.strftime("%Y%m%dT%H%M%SZ").to_string()
     }
 }
 
 impl fmt::Display for UtcTime {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let UtcTime { year, month, day, hour, minute, second } = *self;
-        write!(f, "{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02} UTC")
+        self.0.strftime("%Y-%m-%d %H:%M:%S UTC").fmt(f)
     }
 }
 

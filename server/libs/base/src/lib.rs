@@ -30,6 +30,7 @@ pub mod murmur;
 pub mod number;
 pub mod output;
 pub mod prefix_match;
+#[cfg(feature = "progress")]
 pub mod progress;
 pub mod quote;
 pub mod secret;

@@ -6,6 +6,7 @@
 //! The functions that read a path can stand in for those of [`std::fs`]. For a file that is not text, their error has
 //! the kind [`io::ErrorKind::InvalidData`] and wraps a [`TextFileError`].
 
+use encoding_rs::UTF_8;
 use std::borrow::Cow;
 use std::fs::File;
 use std::io;
@@ -32,12 +33,9 @@ pub enum TextProblem {
     /// It has a NUL byte.
     #[error("found a NUL byte, as in a binary file; save the file as UTF-8 text")]
     Binary,
-    /// It has another encoding than UTF-8, and is no comment.
+    /// It has bytes that are invalid in the file's encoding, and is no comment.
     #[error("the line is not UTF-8; save the file as UTF-8 text")]
     NotUtf8,
-    /// The file starts like UTF-16, but does not go on like it.
-    #[error("the file starts as UTF-16, but this line is not; save the file as UTF-8 text")]
-    BrokenUtf16,
 }
 
 impl From<TextFileError> for io::Error {
@@ -71,11 +69,9 @@ pub fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
 ///
 /// If the file cannot be read, is larger than [`FILE_BYTES_MAX`], or is neither UTF-8 nor UTF-16.
 pub fn read_secret(path: &Path) -> io::Result<String> {
-    let bytes = from_utf16(&read_raw(path)?)?.into_owned();
-    String::from_utf8(bytes).map_err(|error| {
-        let line = line_after(&error.as_bytes()[..error.utf8_error().valid_up_to()]);
-        TextFileError { line, problem: TextProblem::NotUtf8 }.into()
-    })
+    let bytes = read_raw(path)?;
+    let (text, _, has_errors) = UTF_8.decode(&bytes);
+    if has_errors { Err(first_invalid_line(&text).into()) } else { Ok(text.into_owned()) }
 }
 
 /// The bytes of a file as they are, for callers that also know a binary format.
@@ -103,23 +99,20 @@ pub fn read_raw_from(input: impl Read) -> io::Result<Vec<u8>> {
 
 /// Like [`decode_bytes`], and checks the encoding.
 ///
-/// Comments, which start with `#`, may be in any encoding; those that are not UTF-8 are read as Latin-1. Other lines
-/// must be UTF-8, because clients would send a password or a key prefix with other bytes than the node expects.
+/// Comments, which start with `#`, may have invalid bytes, which are replaced. Other lines may not,
+/// because clients would send a password or a key prefix with other bytes than the node expects.
 ///
 /// # Errors
 ///
 /// [`TextFileError`] with the first line that cannot be read.
 pub fn decode(bytes: &[u8]) -> Result<String, TextFileError> {
-    let bytes = decode_bytes(bytes)?;
-    let mut text = String::with_capacity(bytes.len());
-    for (index, line) in bytes.split_inclusive(|byte| *byte == b'\n').enumerate() {
-        match std::str::from_utf8(line) {
-            Ok(line) => text.push_str(line),
-            Err(_) if line.trim_ascii_start().starts_with(b"#") => text.extend(line.iter().copied().map(char::from)),
-            Err(_) => return Err(TextFileError { line: index + 1, problem: TextProblem::NotUtf8 }),
-        }
+    let lines = decode_bytes(bytes)?;
+    let (text, _, has_errors) = UTF_8.decode(&lines);
+    let is_invalid = |line: &str| line.contains(char::REPLACEMENT_CHARACTER) && !line.trim_start().starts_with('#');
+    match text.lines().position(is_invalid) {
+        Some(index) if has_errors => Err(TextFileError { line: index + 1, problem: TextProblem::NotUtf8 }),
+        _ => Ok(text.into_owned()),
     }
-    Ok(text)
 }
 
 /// Converts UTF-16 to UTF-8 and all line ends to LF, and removes byte order marks. Lines keep their numbers.
@@ -150,21 +143,21 @@ pub fn decode_bytes(bytes: &[u8]) -> Result<Vec<u8>, TextFileError> {
     }
 }
 
-/// Converts a file that starts with the byte order mark of UTF-16, as PowerShell and Notepad write it.
+/// Converts UTF-16, as PowerShell and Notepad write it. Other bytes stay, since an ACL file may have any in its patterns.
 fn from_utf16(bytes: &[u8]) -> Result<Cow<'_, [u8]>, TextFileError> {
-    let unit: fn([u8; 2]) -> u16 = match bytes {
-        [0xff, 0xfe, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] => u16::from_be_bytes,
-        _ => return Ok(Cow::Borrowed(bytes)),
-    };
-    let (pairs, odd_byte) = bytes.as_chunks::<2>();
-    let broken = |text: &str| TextFileError { line: line_after(text.as_bytes()), problem: TextProblem::BrokenUtf16 };
-    let mut text = String::with_capacity(pairs.len());
-    for decoded in char::decode_utf16(pairs.iter().copied().map(unit)) {
-        let character = decoded.map_err(|_| broken(&text))?;
-        text.push(character);
+    let (text, encoding, has_errors) = UTF_8.decode(bytes);
+    if encoding == UTF_8 {
+        Ok(Cow::Borrowed(bytes))
+    } else if has_errors {
+        Err(first_invalid_line(&text))
+    } else {
+        Ok(Cow::Owned(text.into_owned().into_bytes()))
     }
-    if odd_byte.is_empty() { Ok(Cow::Owned(text.into_bytes())) } else { Err(broken(&text)) }
+}
+
+fn first_invalid_line(text: &str) -> TextFileError {
+    let valid = text.split(char::REPLACEMENT_CHARACTER).next().unwrap_or_default();
+    TextFileError { line: line_after(valid.as_bytes()), problem: TextProblem::NotUtf8 }
 }
 
 /// The number of the line in which this start of a text ends.
@@ -202,7 +195,7 @@ mod tests {
 
     #[test]
     fn only_comments_may_be_latin_1() {
-        assert_eq!(decode(b"port 1\n  # caf\xe9\n").unwrap(), "port 1\n  # caf\u{e9}\n");
+        assert_eq!(decode(b"port 1\n  # caf\xe9\n").unwrap(), "port 1\n  # caf\u{fffd}\n");
         let text = b"port 1\nrequirepass caf\xe9\n";
         assert_eq!(decode(text), Err(TextFileError { line: 2, problem: TextProblem::NotUtf8 }));
         assert_eq!(decode_bytes(text).unwrap(), text);
@@ -211,8 +204,8 @@ mod tests {
     #[test]
     fn files_that_are_not_text_are_refused() {
         assert_eq!(decode(b"a\r\n\x30\x82\0"), Err(TextFileError { line: 2, problem: TextProblem::Binary }));
-        assert_eq!(decode(b"\xff\xfea\0\n\0b"), Err(TextFileError { line: 2, problem: TextProblem::BrokenUtf16 }));
-        assert_eq!(decode(b"\xff\xfe\0\xd8a\0"), Err(TextFileError { line: 1, problem: TextProblem::BrokenUtf16 }));
+        assert_eq!(decode(b"\xff\xfea\0\n\0b"), Err(TextFileError { line: 2, problem: TextProblem::NotUtf8 }));
+        assert_eq!(decode(b"\xff\xfe\0\xd8a\0"), Err(TextFileError { line: 1, problem: TextProblem::NotUtf8 }));
         assert_eq!(read_raw_from(io::repeat(b'a')).unwrap_err().kind(), io::ErrorKind::FileTooLarge);
     }
 }

@@ -249,8 +249,20 @@ fn a_release_is_optimized() {
     let profiles = manifest.split("\n[").filter(|table| table.starts_with("profile.release"));
     let is_low = |line: &&str| line.contains("opt-level") && !line.contains("= 2") && !line.contains("= 3");
     let low: Vec<_> = profiles.flat_map(str::lines).filter(is_low).filter_map(|line| line.split(' ').next()).collect();
-    let allowed =
-        ["clap_builder", "clap_complete", "crossterm", "larder-cli", "sqlparser", "toml", "toml_parser", "protobuf"];
+    let allowed = [
+        "clap_builder",
+        "clap_complete",
+        "console",
+        "crossterm",
+        "indicatif",
+        "jiff",
+        "larder-cli",
+        "sqlparser",
+        "toml",
+        "toml_edit",
+        "toml_parser",
+        "protobuf",
+    ];
     assert_eq!(low, allowed, "all that runs for a request, a load, a changed row or a backup has level 2 or 3");
 }
 

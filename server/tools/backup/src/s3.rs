@@ -3,20 +3,18 @@
 //! Everything comes from `AWS_*` variables. Requests go to the endpoint alone: there are no redirects, no proxies, and
 //! no other sources of credentials.
 
-mod signature;
 mod transfer;
 
-use crate::timestamp;
 use larder_tls::authorities::Authorities;
 use larder_tls::https;
 use larder_tls::pem::PemFile;
-use signature::{Credentials, encode, sha256_hex};
+use rusty_s3::{Bucket, Credentials, Method, UrlStyle, signing};
 use std::fmt;
-use std::net::Ipv4Addr;
 use std::time::Duration;
 pub use transfer::{Download, Upload};
 use ureq::Agent;
-use ureq::http::{Request, Response, Uri};
+use ureq::http::{Request, Response};
+use url::{Host, Position, Url};
 
 const CONNECT_MAX: Duration = Duration::from_secs(10);
 const SILENCE_MAX: Duration = Duration::from_secs(30);
@@ -183,19 +181,18 @@ impl AddressingStyle {
 }
 
 struct ObjectUrl {
-    scheme: String,
-    host: String,
-    /// Percent-encoded.
-    path: String,
+    url: Url,
     /// Whether the bucket is in the path, although the endpoint may want it in the host name.
     may_need_host_style: bool,
 }
 
 impl ObjectUrl {
     fn new(name: &str, endpoint: Option<String>, region: &str, style: AddressingStyle) -> Result<ObjectUrl, S3Error> {
-        let is_valid = |(bucket, key): &(&str, &str)| is_plain(bucket) && !key.is_empty() && !key.ends_with('/');
+        // A URL cannot have the segments `.` and `..`.
+        let is_name =
+            |key: &str| !key.is_empty() && !key.ends_with('/') && !key.split('/').any(|it| it == "." || it == "..");
+        let is_valid = |(bucket, key): &(&str, &str)| is_plain(bucket) && is_name(key);
         let (bucket, key) = name.split_once('/').filter(is_valid).ok_or_else(|| S3Error::InvalidName(name.into()))?;
-        let key = key.split('/').map(encode).collect::<Vec<_>>().join("/");
         if !is_plain(region) {
             return Err(S3Error::InvalidVariable { name: "AWS_REGION", expected: "a name such as eu-west-1" });
         }
@@ -206,63 +203,57 @@ impl ObjectUrl {
         });
         let invalid =
             || S3Error::InvalidVariable { name: "AWS_ENDPOINT_URL", expected: "a URL such as https://s3.example:9000" };
-        let uri = endpoint.parse::<Uri>().map_err(|_| invalid())?;
-        let scheme = uri.scheme_str().filter(|scheme| ["http", "https"].contains(scheme)).ok_or_else(invalid)?;
-        let host = uri.authority().map(ToString::to_string).filter(|host| !host.contains('@')).ok_or_else(invalid)?;
-        let base = uri.path().trim_end_matches('/');
+        let endpoint = Url::parse(&endpoint).ok().filter(|url| url.username().is_empty()).ok_or_else(invalid)?;
         // The certificates of AWS do not cover the host names of buckets with dots.
         let is_virtual =
             style == AddressingStyle::Virtual || style == AddressingStyle::Auto && is_aws && !bucket.contains('.');
-        if is_virtual && uri.host().is_some_and(|host| host.starts_with('[') || host.parse::<Ipv4Addr>().is_ok()) {
+        if is_virtual && matches!(endpoint.host(), Some(Host::Ipv4(_) | Host::Ipv6(_))) {
             return Err(S3Error::InvalidVariable {
                 name: "AWS_ENDPOINT_URL",
                 expected: "a URL with a host name, not an IP address, while AWS_S3_ADDRESSING_STYLE is virtual",
             });
         }
-        let (host, path) = match is_virtual {
-            true => (format!("{bucket}.{host}"), format!("{base}/{key}")),
-            false => (host, format!("{base}/{bucket}/{key}")),
-        };
-        Ok(ObjectUrl { scheme: scheme.to_owned(), host, path, may_need_host_style: !is_aws && !is_virtual })
+        let style = if is_virtual { UrlStyle::VirtualHost } else { UrlStyle::Path };
+        let bucket = Bucket::new(endpoint, style, bucket.to_owned(), region.to_owned()).map_err(|_| invalid())?;
+        Ok(ObjectUrl { url: bucket.object_url(key), may_need_host_style: !is_aws && !is_virtual })
     }
 
-    /// The URL to connect to. Names below `localhost` are the loopback address (RFC 6761), which many resolvers do not
-    /// know. TLS needs the full name.
-    fn to_connect(&self) -> String {
-        match self.host.rsplit_once(".localhost") {
-            Some((_, port)) if self.scheme == "http" && (port.is_empty() || port.starts_with(':')) => {
-                format!("http://localhost{port}{}", self.path)
-            }
-            _ => self.to_string(),
-        }
+    /// The host and the port.
+    fn authority(&self) -> &str {
+        &self.url[Position::BeforeHost..Position::AfterPort]
     }
 }
 
 impl fmt::Display for ObjectUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}://{}{}", self.scheme, self.host, self.path)
+        self.url.fmt(f)
     }
 }
 
 /// Whether a name can be part of a host name.
 fn is_plain(name: &str) -> bool {
-    !name.is_empty() && encode(name) == name
+    !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte))
 }
 
-#[derive(Default)]
 struct S3Request<'a> {
-    method: &'a str,
-    /// Percent-encoded, and sorted by name.
-    query: &'a str,
-    /// With names in lower case.
+    method: Method,
+    /// Sorted by name.
+    query: &'a [(&'a str, &'a str)],
+    /// Sorted by name, in lower case.
     headers: &'a [(&'a str, &'a str)],
     body: &'a [u8],
+}
+
+impl S3Request<'_> {
+    fn new(method: Method) -> Self {
+        S3Request { method, query: &[], headers: &[], body: &[] }
+    }
 }
 
 pub struct S3Object {
     url: ObjectUrl,
     credentials: Credentials,
-    session_token: Option<String>,
+    region: String,
     agent: Agent,
 }
 
@@ -285,13 +276,13 @@ impl S3Object {
             .timeout_per_read(Some(SILENCE_MAX))
             .timeout_per_write(Some(SILENCE_MAX))
             .timeout_global(Some(REQUEST_MAX));
-        let agent = if url.scheme == "https" {
+        let agent = if url.url.scheme() == "https" {
             https::agent(config.build(), trusted(optional("AWS_CA_BUNDLE"))?)
         } else {
             config.build().new_agent()
         };
-        let (credentials, session_token) = (Credentials { id, secret, region }, optional("AWS_SESSION_TOKEN"));
-        Ok(S3Object { url, credentials, session_token, agent })
+        let credentials = Credentials::new_with_token(id, secret, optional("AWS_SESSION_TOKEN").unwrap_or_default());
+        Ok(S3Object { url, credentials, region, agent })
     }
 
     /// Sends a request, and repeats it after temporary errors.
@@ -306,12 +297,12 @@ impl S3Object {
     }
 
     fn send_once(&self, request: &S3Request<'_>) -> Result<Response<Vec<u8>>, S3Error> {
-        let failed = |error| S3Error::Connection { endpoint: self.url.host.clone(), error: Box::new(error) };
+        let failed = |error| S3Error::Connection { endpoint: self.url.authority().to_owned(), error: Box::new(error) };
         let response = self.exchange(request).map_err(failed)?;
         let element = |name| xml_text(response.body(), name);
-        if response.status().is_success() && (request.method == "GET" || element("Code").is_none()) {
+        if response.status().is_success() && (request.method == Method::Get || element("Code").is_none()) {
             // While S3 completes an upload, it sends the status 200 and white space. The result may never follow.
-            if request.method == "POST" && !response.body().windows(2).any(|pair| pair == b"</") {
+            if request.method == Method::Post && !response.body().windows(2).any(|pair| pair == b"</") {
                 return Err(S3Error::Truncated { url: self.url.to_string() });
             }
             return Ok(response);
@@ -330,23 +321,28 @@ impl S3Object {
     }
 
     fn exchange(&self, request: &S3Request<'_>) -> Result<Response<Vec<u8>>, ureq::Error> {
-        let (time, body_hash) = (timestamp::format(timestamp::now_ms() / 1000), sha256_hex(request.body));
-        let mut headers = request.headers.to_vec();
-        headers.extend([("host", &self.url.host[..]), ("x-amz-content-sha256", &body_hash), ("x-amz-date", &time)]);
-        headers.extend(self.session_token.as_deref().map(|token| ("x-amz-security-token", token)));
-        headers.sort_unstable();
-        let signed = S3Request { headers: &headers, ..*request };
-        let authorization = self.credentials.authorization(&signed, &self.url.path, &time, &body_hash);
-        let separator = if request.query.is_empty() { "" } else { "?" };
-        let http = Request::builder().method(request.method).uri(format!(
-            "{}{separator}{}",
-            self.url.to_connect(),
-            request.query
-        ));
-        let http = headers.iter().fold(http, |http, (name, value)| http.header(*name, *value));
-        let http = http.header("authorization", authorization);
+        let mut url = signing::sign(
+            &jiff::Timestamp::now(),
+            request.method,
+            self.url.url.clone(),
+            self.credentials.key(),
+            self.credentials.secret(),
+            self.credentials.token(),
+            &self.region,
+            REQUEST_MAX.as_secs(),
+            request.query.iter().copied(),
+            request.headers.iter().copied(),
+        );
+        // Names below `localhost` are the loopback address (RFC 6761), which many resolvers do not know. TLS needs the full name.
+        if url.scheme() == "http" && url.domain().is_some_and(|domain| domain.ends_with(".localhost")) {
+            url.set_host(Some("localhost")).expect("it is a valid host");
+        }
+        let mut http = Request::builder().method(request.method.to_str()).uri(url.as_str());
+        for (name, value) in [("host", self.url.authority())].iter().chain(request.headers) {
+            http = http.header(*name, *value);
+        }
         let response = match request.method {
-            "PUT" | "POST" => self.agent.run(http.body(request.body)?)?,
+            Method::Put | Method::Post => self.agent.run(http.body(request.body)?)?,
             _ => self.agent.run(http.body(())?)?,
         };
         let (head, mut body) = response.into_parts();
@@ -387,6 +383,7 @@ mod tests {
             ("b/k", Some("localhost:9000"), "AWS_ENDPOINT_URL must be a URL such as https://s3.example:9000"),
             ("b", None, "s3://b names no object; write s3://BUCKET/KEY"),
             ("b/folder/", None, "s3://b/folder/ names no object; write s3://BUCKET/KEY"),
+            ("b/a/../k", None, "s3://b/a/../k names no object; write s3://BUCKET/KEY"),
             ("b#/k", None, "s3://b#/k names no object; write s3://BUCKET/KEY"),
         ] {
             let url = ObjectUrl::new(name, endpoint.map(str::to_owned), "eu-west-1", AddressingStyle::Auto);

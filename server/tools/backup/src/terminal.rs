@@ -50,7 +50,7 @@ pub fn run(job: &BackupCommand, config: &Config) -> Result<(), BackupError> {
     let started = Instant::now();
     let location = Location::parse(&job.location, &|name| std::env::var(name).ok())?;
     let mut nodes = nodes::open(&job.connect, config)?;
-    let mut bar = ProgressBar::on_terminal();
+    let mut bar = ProgressBar::of_things();
     let mut show = |progress| match progress {
         Progress::Saving { done, all } => bar.count(done, all, "keys saved"),
         Progress::Checking { done, all } => bar.count(done >> 20, all >> 20, "MiB checked"),

@@ -242,7 +242,7 @@ impl AdminConnection {
         if !self.details()?.leaving.contains(&id) {
             self.change("leave", node, false)?;
         }
-        let mut bar = ProgressBar::on_terminal();
+        let mut bar = ProgressBar::of_things();
         let (mut most, mut last, mut since, mut last_shown) = (0, 0, Instant::now(), String::new());
         loop {
             let nodes = self.nodes()?;
@@ -285,7 +285,7 @@ impl AdminConnection {
         if self.details()?.has_manual {
             self.call(&["CLUSTER", "CHANGE", "rebalance"])?;
         }
-        let mut bar = ProgressBar::on_terminal();
+        let mut bar = ProgressBar::of_things();
         let mut most = 0;
         let mut last = None;
         let mut since = Instant::now();

@@ -108,7 +108,7 @@ fn check(options: &ConnectOptions, config: &Config) -> Result<(), HealthError> {
     if is_waiting_for_data(&node.info(&["INFO", "replication"])?) { Err(HealthError::NotInSync) } else { Ok(()) }
 }
 
-/// Checks a reply of `CLUSTER INFO` as `/health/ready` does. Earlier versions lack `cluster_my_state`.
+/// Checks a reply of `CLUSTER INFO` as `/health/ready` does.
 fn check_cluster(info: &Info) -> Result<(), HealthError> {
     let assigned: u16 = info.get("cluster_slots_assigned").and_then(|slots| slots.parse().ok()).unwrap_or(0);
     match (assigned, info.get("cluster_my_state")) {

@@ -27,7 +27,7 @@ fn run(matches: &ArgMatches, _: &Config) -> SubcommandResult {
     let (name, matches) = subcommand::chosen(matches);
     let look = if name == "check" { inspect::check } else { inspect::stats };
     let file: OsString = matches.get_one("rdb").cloned().unwrap_or_default();
-    let mut bar = ProgressBar::on_terminal();
+    let mut bar = ProgressBar::of_bytes();
     let found = look(Path::new(&file), matches.get_flag("json"), &mut |done, all| bar.show(done, all));
     drop(bar);
     print(&found.text);

@@ -89,7 +89,7 @@ impl Mock {
             (_, "PUT") => {
                 assert_eq!(header("content-md5: ").map(str::len), Some(24), "{head:?}");
                 self.parts.push(body);
-                assert!(head[0].contains(&format!("?partNumber={}&uploadId=a%2Bb ", self.parts.len())), "{head:?}");
+                assert!(head[0].contains(&format!("&partNumber={}&uploadId=a%2Bb&", self.parts.len())), "{head:?}");
                 (200, b"")
             }
             (_, "GET") => {

@@ -168,7 +168,7 @@ fn a_changed_catalog_affects_the_dependents_of_what_has_changed() {
     assert_eq!(summary(effects), "all all");
 }
 
-/// The values are those of `3ac0d07`. With others, an upgrade would invalidate the keys of all rules.
+/// Stored log positions have these values. With others, an upgrade would invalidate the keys of all rules.
 #[test]
 fn versions_are_the_same_in_all_builds() {
     let mut catalog = catalog();

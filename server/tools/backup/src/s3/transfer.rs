@@ -1,12 +1,12 @@
 //! Uploads and downloads in parts, so that memory is bounded and a failed request repeats only one part.
 
-use super::signature::encode;
 use super::{S3Error, S3Object, S3Request, xml_text};
 use crate::BackupError;
 use crate::location::{BackupSink, BackupSource};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use md5::{Digest, Md5};
+use rusty_s3::Method;
 use std::ops::Range;
 use ureq::http::Response;
 
@@ -21,8 +21,7 @@ const TAIL_BYTES: usize = 64;
 /// A multipart upload. The object appears when it is complete.
 pub struct Upload {
     object: S3Object,
-    /// The query parameter that identifies it.
-    id_query: String,
+    id: String,
     part: Vec<u8>,
     etags: Vec<String>,
     /// The length and the last bytes of what was sent.
@@ -33,12 +32,11 @@ pub struct Upload {
 
 impl Upload {
     pub fn start(object: S3Object) -> Result<Upload, S3Error> {
-        let response = object.send(&S3Request { method: "POST", query: "uploads=", ..S3Request::default() })?;
+        let response = object.send(&S3Request { query: &[("uploads", "")], ..S3Request::new(Method::Post) })?;
         let id = xml_text(response.body(), "UploadId").ok_or(S3Error::Missing("the UploadId"))?;
-        let id_query = format!("uploadId={}", encode(id));
         Ok(Upload {
             object,
-            id_query,
+            id: id.to_owned(),
             part: Vec::with_capacity(PART_BYTES),
             etags: Vec::new(),
             size: 0,
@@ -48,11 +46,12 @@ impl Upload {
     }
 
     fn send_part(&mut self) -> Result<(), S3Error> {
-        let query = format!("partNumber={}&{}", self.etags.len() + 1, self.id_query);
+        let number = (self.etags.len() + 1).to_string();
+        let query = &[("partNumber", &number[..]), ("uploadId", &self.id)];
         // Buckets with Object Lock demand a checksum. Unlike `x-amz-checksum-*`, every service knows this one.
         let digest = STANDARD.encode(Md5::digest(&self.part));
         let headers = &[("content-md5", &digest[..])];
-        let response = self.object.send(&S3Request { method: "PUT", query: &query, headers, body: &self.part })?;
+        let response = self.object.send(&S3Request { method: Method::Put, query, headers, body: &self.part })?;
         self.etags.push(header(&response, "ETag")?.to_owned());
         self.size += self.part.len() as u64;
         self.tail.extend_from_slice(&self.part[self.part.len().saturating_sub(TAIL_BYTES)..]);
@@ -88,7 +87,8 @@ impl BackupSink for Upload {
         let parts: String = self.etags.iter().zip(1..).map(part).collect();
         let body = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
         let headers = &[("content-type", "application/xml")];
-        let request = S3Request { method: "POST", query: &self.id_query, headers, body: body.as_bytes() };
+        let request =
+            S3Request { method: Method::Post, query: &[("uploadId", &self.id)], headers, body: body.as_bytes() };
         match self.object.send(&request) {
             Ok(response) => _ = xml_text(response.body(), "ETag").ok_or(S3Error::Missing("the ETag of the object"))?,
             Err(error) => {
@@ -108,8 +108,9 @@ impl Drop for Upload {
     fn drop(&mut self) {
         if !self.is_complete {
             // The service would keep the parts. The error that has led here matters more than this one.
-            let _ =
-                self.object.send_once(&S3Request { method: "DELETE", query: &self.id_query, ..S3Request::default() });
+            let _ = self
+                .object
+                .send_once(&S3Request { query: &[("uploadId", &self.id)], ..S3Request::new(Method::Delete) });
         }
     }
 }
@@ -145,7 +146,7 @@ impl BackupSource for Download {
 fn version(object: &S3Object) -> Result<(String, u64), S3Error> {
     // The response to HEAD would not have the reason for an error.
     let headers = &[("range", "bytes=0-0")];
-    let response = object.send(&S3Request { method: "GET", headers, ..S3Request::default() })?;
+    let response = object.send(&S3Request { headers, ..S3Request::new(Method::Get) })?;
     let size = header(&response, "Content-Range")?.rsplit('/').next().and_then(|size| size.parse().ok());
     let size = size.ok_or(S3Error::Missing("the size of the object"))?;
     Ok((header(&response, "ETag")?.to_owned(), size))
@@ -154,8 +155,8 @@ fn version(object: &S3Object) -> Result<(String, u64), S3Error> {
 /// Reads a range that is not empty from the version with this ETag.
 fn read_range(object: &S3Object, etag: &str, range: Range<u64>) -> Result<Vec<u8>, S3Error> {
     let range = format!("bytes={}-{}", range.start, range.end - 1);
-    let headers = &[("range", &range[..]), ("if-match", etag)];
-    Ok(object.send(&S3Request { method: "GET", headers, ..S3Request::default() })?.into_body())
+    let headers = &[("if-match", etag), ("range", &range)];
+    Ok(object.send(&S3Request { headers, ..S3Request::new(Method::Get) })?.into_body())
 }
 
 fn header<'a>(response: &'a Response<Vec<u8>>, name: &'static str) -> Result<&'a str, S3Error> {

@@ -12,7 +12,7 @@ pub const NO_LEADER: &str = "the cluster has no leader; see larder cluster statu
 pub struct TopologyDetails {
     /// The leader, which knows the nodes that are alive. `None` if there is none.
     pub leader: Option<String>,
-    /// Nodes that vote. Earlier versions name none.
+    /// Nodes that vote.
     pub voters: BTreeSet<String>,
     /// Primaries that do not serve their slots.
     pub not_serving: BTreeSet<String>,
@@ -35,7 +35,7 @@ pub struct TopologyDetails {
 }
 
 impl TopologyDetails {
-    /// Extracts the data from the reply. Missing members keep their defaults, because older nodes send fewer.
+    /// Extracts the data from the reply.
     pub fn of(topology: &Value) -> TopologyDetails {
         let leader = topology["leader"].as_str().map(str::to_owned);
         let manual_slots = topology["manual_slots"].as_u64().unwrap_or(0);

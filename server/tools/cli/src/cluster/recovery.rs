@@ -31,9 +31,6 @@ pub enum RecoverError {
          check that they reach each other's bus ports"
     )]
     HasMajority,
-    /// The node at this address has the newest log, but a version that cannot recover.
-    #[error("{0} has the newest log, but runs an earlier version of Larder: upgrade it first")]
-    EarlierVersion(String),
     #[error(
         "{address} refuses the login: {reply}. If that node has lost its folder and is in another cluster now, stop it \
          and empty the folder again"
@@ -52,12 +49,12 @@ pub enum RecoverError {
 /// A node that answers.
 struct Survivor {
     address: String,
-    /// Its reply to `CLUSTER RECOVER DRYRUN`, or to `CLUSTER TOPOLOGY` if it has an earlier version.
+    /// Its reply to `CLUSTER RECOVER DRYRUN`.
     report: Value,
 }
 
 impl Survivor {
-    /// The term and the index of its last entry. `None` for an earlier version.
+    /// The term and the index of its last entry.
     fn last_entry(&self) -> Option<(u64, u64)> {
         Some((self.report["last_term"].as_str()?.parse().ok()?, self.report["last_index"].as_u64()?))
     }
@@ -178,11 +175,7 @@ impl Survey {
         if !electorates.is_empty() && electorates.into_iter().all(has_majority) {
             return Err(AdminError::Recover(RecoverError::HasMajority));
         }
-        let last_index = source.report["last_index"].as_u64();
-        match self.survivors.values().find(|survivor| survivor.report["epoch"].as_u64() > last_index) {
-            Some(newer) => Err(AdminError::Recover(RecoverError::EarlierVersion(newer.address.clone()))),
-            None => Ok(source),
-        }
+        Ok(source)
     }
 
     fn outlook(&self, shard: &Value) -> ShardOutlook {
@@ -244,13 +237,10 @@ impl Survey {
         let reply = connection.0.call(&["CLUSTER", "RECOVER", "FORCE"])?;
         let first_index = reply.as_int().ok_or(AdminError::UnexpectedReply)?;
         let deadline = Instant::now() + FOLLOW_TIMEOUT;
-        // An earlier version only shows its epoch, which stays the same until the topology changes.
-        let is_awaited = |id: &str, survivor: &Survivor| {
-            survivor.last_entry().is_some() && items(&source.report["nodes"]).any(|node| text(&node["id"]) == id)
-        };
+        let is_awaited = |id: &str| items(&source.report["nodes"]).any(|node| text(&node["id"]) == id);
         let follows =
             |report: Value| report["hears_leader"] == true && report["last_index"].as_i64() > Some(first_index);
-        for (_, survivor) in self.survivors.iter().filter(|(id, survivor)| is_awaited(id, survivor)) {
+        for (_, survivor) in self.survivors.iter().filter(|(id, _)| is_awaited(id)) {
             while !query(&survivor.address, job)?.is_some_and(follows) {
                 if Instant::now() >= deadline {
                     return Err(AdminError::Recover(RecoverError::NotFollowing(survivor.address.clone())));
@@ -269,13 +259,7 @@ fn parse(reply: &str) -> Result<Value, AdminError> {
 /// The report of the node at an address; `None` if no cluster node answers there. A node that refuses the login or
 /// the command is alive, so that is an error.
 fn query(address: &str, job: &ClusterCommand) -> Result<Option<Value>, AdminError> {
-    let reply = AdminConnection::open(address, job).and_then(|mut node| match node.call(PREVIEW) {
-        // It has an earlier version.
-        Err(AdminError::Node(NodeError::Refused { reply, .. })) if reply.starts_with("ERR ") => {
-            node.call(&["CLUSTER", "TOPOLOGY"])
-        }
-        reply => reply,
-    });
+    let reply = AdminConnection::open(address, job).and_then(|mut node| node.call(PREVIEW));
     match reply {
         Ok(reply) => parse(&reply).map(Some),
         Err(AdminError::Node(error)) if error.is_loading() => Ok(None),
@@ -365,16 +349,6 @@ mod tests {
     #[test]
     fn a_majority_of_the_voters_needs_no_recovery() {
         assert_eq!(source(&survey(&[(1, 3, 20), (2, 3, 20), (5, 3, 20)])), Err(RecoverError::HasMajority));
-    }
-
-    #[test]
-    fn the_changes_that_an_earlier_version_has_are_not_given_up() {
-        for (epoch, expected) in [(20, Ok("node:1")), (21, Err(RecoverError::EarlierVersion("node:2".to_owned())))] {
-            let mut survey = survey(&[(1, 3, 20)]);
-            let earlier = Survivor { address: "node:2".to_owned(), report: json!({ "epoch": epoch }) };
-            survey.survivors.insert("2".to_owned(), earlier);
-            assert_eq!(source(&survey), expected);
-        }
     }
 
     #[test]

@@ -97,12 +97,9 @@ fn probe(node: &NodeStatus, job: &ClusterCommand) -> ProbeResult {
             return Ok(ProbeResult::Silent);
         }
         let info = Info::new(connection.call(&["CLUSTER", "INFO"])?);
-        // Earlier versions only report the whole cluster. If they know of no failed slots, the failure is their own.
         Ok(match info.get("cluster_my_state") {
             Some("ok") => ProbeResult::Serving,
             Some(_) => ProbeResult::NotServing,
-            None if info.get("cluster_state") == Some("ok") => ProbeResult::Serving,
-            None if info.get("cluster_slots_fail") == Some("0") => ProbeResult::NotServing,
             None => ProbeResult::Unknown,
         })
     };
