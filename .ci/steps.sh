@@ -46,6 +46,11 @@ give_up() {
     exit 1
 }
 
+# The Rust programs of tests/contract and tests/released. With `--workspace`, they share the libraries that the tests have built.
+build_examples() {
+    cargo build --workspace --locked --features larder-tests/examples --example contract-app --example released-program
+}
+
 # What the tests call. The clients' own packages are installed by tests/clients/run.
 step_packages() {
     local missing=() wanted

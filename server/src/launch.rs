@@ -3,6 +3,7 @@
 mod arguments;
 #[cfg(unix)]
 mod daemon;
+#[cfg(feature = "tools")]
 mod demo;
 mod error;
 #[cfg(unix)]

@@ -6,19 +6,12 @@
 pub mod launch;
 mod monitoring;
 mod net;
-#[doc(hidden)]
-pub mod node;
+mod node;
 
 #[doc(inline)]
 pub use larder_config::{ConfigErrors, NodeConfig};
 #[doc(inline)]
 pub use node::{Connector, Node, StartError, StopError};
-
-// Programs that were written for earlier versions use these names.
-#[doc(hidden)]
-pub use larder_config as config;
-#[doc(hidden)]
-pub use larder_config::NodeConfig as Run;
 
 /// What the benchmarks and fuzz targets of this repository call. It may change in any version.
 #[doc(hidden)]

@@ -15,8 +15,6 @@ mod threads;
 use crate::net::descriptors::Reserve;
 use crate::net::migrate;
 pub use connector::Connector;
-#[doc(hidden)]
-pub use error::StartError as CannotStart;
 pub use error::{StartError, StopError};
 use fault_injection::SlotMoveBreakpoint;
 use larder_base::allocator;
@@ -183,11 +181,6 @@ impl Node {
         &self.engine
     }
 
-    #[doc(hidden)]
-    pub fn shared(&self) -> &Arc<Engine> {
-        self.engine()
-    }
-
     /// Asks the node to stop. Connections finish the requests that they have read, and send the replies.
     pub fn stop(&self) {
         self.engine.stop();
@@ -201,12 +194,6 @@ impl Node {
     /// If the saved data could not be loaded, the last writes could not be saved, or the cluster bus failed.
     pub fn join(mut self) -> Result<(), StopError> {
         self.join_threads()
-    }
-
-    /// [`Node::join`], with the error as text.
-    #[doc(hidden)]
-    pub fn wait(self) -> Result<(), String> {
-        self.join().map_err(|error| error.to_string())
     }
 
     fn join_threads(&mut self) -> Result<(), StopError> {

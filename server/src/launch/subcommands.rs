@@ -3,19 +3,28 @@
 use larder_config::subcommand::Subcommand;
 
 pub const SUBCOMMANDS: &[Subcommand] = &[
+    #[cfg(feature = "tools")]
     super::demo::DEMO,
+    #[cfg(feature = "tools")]
     larder_cli::rdb::RDB,
+    #[cfg(feature = "tools")]
     larder_cli::cluster::CLUSTER,
-    #[cfg(not(larder_without = "sites"))]
+    #[cfg(feature = "sites")]
     larder_sites_feature::cli::SITES,
+    #[cfg(feature = "tools")]
     larder_cli::top::TOP,
     larder_advisor::cli::ADVISE,
+    #[cfg(feature = "tools")]
     larder_cli::health::HEALTH,
+    #[cfg(feature = "tools")]
     larder_backup::BACKUP,
+    #[cfg(feature = "tools")]
     larder_backup::RESTORE,
+    #[cfg(feature = "tools")]
     larder_import::IMPORT,
-    #[cfg(not(larder_without = "origins"))]
+    #[cfg(feature = "origins")]
     larder_origin_feature::cli::ORIGINS,
+    #[cfg(feature = "tools")]
     larder_cli::up::UP,
 ];
 

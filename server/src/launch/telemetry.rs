@@ -115,11 +115,10 @@ pub fn start(config: &Config) -> Result<(LogWriter, Option<Exporter>), LaunchErr
     Ok((writer, exporter))
 }
 
-/// The path of the log. As in Redis, a relative one is relative to the data directory. But if there is a log in the current
-/// directory, the node continues it.
+/// The path of the log. As in Redis, a relative one is relative to the data directory.
 fn log_path(config: &Config, path: &Path) -> PathBuf {
     // Without a data directory, the error about that comes first.
-    if path.exists() || !config.dir.is_dir() { path.to_owned() } else { config.dir.join(path) }
+    if config.dir.is_dir() { config.dir.join(path) } else { path.to_owned() }
 }
 
 /// Sends panic messages to the log. A panicking thread would otherwise block if standard error is not being read.

@@ -20,7 +20,6 @@ use super::acceptor::{Acceptor, ListeningSocket};
 use larder_cluster::announced_ports::AnnouncedPorts;
 use larder_cluster::bus::{ChangeOutcome, Message, PeerIdentity};
 use larder_cluster::consensus::journal::{self, Journal, LockedFolder, RecoveredLog};
-use larder_cluster::control_plane::AnnouncedVersion;
 use larder_cluster::control_plane::{ControlError, ControlOutput, ControlPlane, ControlRequest, LocalNode, TICK};
 use larder_cluster::id::Id;
 use larder_cluster::identity::NodeIdentity;
@@ -28,7 +27,6 @@ use larder_cluster::join_request::NodeProfile;
 use larder_cluster::joining::{FounderState, JoinAttempt};
 use larder_cluster::orchestrator::OrchestratorSettings;
 use larder_cluster::topology::{ChangeError, NodeFacts, Topology};
-use larder_cluster::version::ProtocolVersion;
 use larder_engine::Engine;
 use larder_engine::cluster::{ClusterRequest, ClusterRequestError, ClusterView};
 use larder_operations::shard_role::{HandoverStep, ShardRole};
@@ -164,13 +162,7 @@ pub fn run(
 /// How this node introduces itself to others.
 fn peer_identity(identity: &NodeIdentity, facts: &NodeFacts) -> PeerIdentity {
     let (cluster, number) = identity.membership.map_or((None, 0), |(id, number)| (Some(id), number));
-    PeerIdentity {
-        cluster,
-        node: identity.node,
-        number,
-        incarnation: facts.incarnation,
-        version: ProtocolVersion::CURRENT,
-    }
+    PeerIdentity { cluster, node: identity.node, number, incarnation: facts.incarnation }
 }
 
 async fn participate(
@@ -221,10 +213,10 @@ struct Bus {
     /// This node's ports at the last tick.
     announced_ports: Option<AnnouncedPorts>,
     shard_role: ShardRole,
+    /// When the promises of all other nodes count again, as far as the topology has shown their restarts.
+    others_rested_at: Duration,
     /// The earliest time at which this stopping node leaves its shard to others. Later restarts do not move it.
     may_leave_at: Option<Duration>,
-    /// The lease from the leader, as the keeper knows it.
-    leader_lease: Option<(u64, Duration)>,
     ticks: u64,
     keeper: Arc<LeaseKeeper>,
     links: BTreeMap<u64, BusLink>,
@@ -296,8 +288,8 @@ impl Bus {
             has_reported_users: false,
             announced_ports: None,
             shard_role: ShardRole::new(options.keeps_data),
+            others_rested_at: Duration::ZERO,
             may_leave_at: None,
-            leader_lease: None,
             ticks: 0,
             keeper,
             links: BTreeMap::new(),
@@ -455,19 +447,25 @@ impl Bus {
             None => {
                 self.finish_attempt(direction, REDIAL_DELAY);
                 self.note_failure(direction, &why);
-                let is_running = matches!(why, LinkCloseReason::Silent | LinkCloseReason::Failed(_));
+                let is_running = matches!(
+                    why,
+                    LinkCloseReason::Silent | LinkCloseReason::Failed(_) | LinkCloseReason::OtherVersion(_)
+                );
+                let now = self.now();
                 self.note_seed_dialed(direction, if is_running { FounderState::Unknown } else { FounderState::Absent });
                 if let (LinkDirection::To(DialTarget::Node(id)), MembershipState::Joined(control)) =
                     (direction, &mut self.membership)
                 {
                     control.peer_unreachable(id);
-                    if matches!(why, LinkCloseReason::Refused) {
-                        control.peer_gone(id);
+                    match why {
+                        LinkCloseReason::Refused => control.peer_gone(id),
+                        LinkCloseReason::OtherVersion(_) => control.peer_has_other_version(now, id),
+                        _ => {}
                     }
                 }
             }
         }
-        if let LinkCloseReason::Failed(why) = why {
+        if let LinkCloseReason::Failed(why) | LinkCloseReason::OtherVersion(why) = why {
             self.warn(why);
         }
     }
@@ -499,8 +497,6 @@ impl Bus {
         }
         match &mut self.membership {
             MembershipState::Joined(control) => {
-                control
-                    .note_version(peer.node, AnnouncedVersion { incarnation: peer.incarnation, version: peer.version });
                 if let Err(rejected) = control.receive(now, (peer.node, peer.number), message) {
                     self.warn(format!("node {} sent {rejected}", peer.node));
                 }
@@ -549,7 +545,7 @@ impl Bus {
                     if self.engine.cluster.is_leaving() {
                         let is_linked = |id| self.links_by_node.contains_key(&id);
                         self.engine.cluster.set_departure_expected(knows_leader || control.can_elect(is_linked));
-                        let may_leave_at = *self.may_leave_at.get_or_insert_with(|| self.keeper.others_rested_at());
+                        let may_leave_at = *self.may_leave_at.get_or_insert(self.others_rested_at);
                         if let Some(departure) = control.prepare_stop(now)
                             && (departure.is_last_copy || now >= may_leave_at)
                         {
@@ -559,7 +555,6 @@ impl Bus {
                     if let Some(HandoverStep { epoch, change }) =
                         self.shard_role.hand_over(&self.engine, &view, successor)
                     {
-                        control.relinquish_lease(epoch);
                         self.keeper.update(|leases, _| leases.relinquish(epoch));
                         control.submit(now, 0, ControlRequest::Change(change));
                     }
@@ -607,14 +602,14 @@ impl Bus {
             }
             Err(error) => return Err(BusError::Control(error)),
         };
-        let (lease, topology) = (control.lease(), out.topology_changed.then(|| control.topology().clone()));
+        let topology = out.topology_changed.then(|| control.topology().clone());
         if let Some(view) = out.lease_view.take() {
             self.keeper.update(|leases, now| leases.set_view(now, view));
         }
-        if lease != std::mem::replace(&mut self.leader_lease, lease) {
-            self.keeper.update(|leases, _| leases.set_leader_lease(lease));
-        }
         if let Some(topology) = topology {
+            if topology.has_restart_since(&self.engine.cluster.view().topology, self.identity.node) {
+                self.others_rested_at = self.now() + larder_cluster::shard_lease::rest_time();
+            }
             self.install(topology);
         }
         self.apply_output(out);
@@ -684,12 +679,6 @@ impl Bus {
             view
         });
         self.end_wait_for_users(&view);
-        if view.is_primary
-            && !engine.cluster.holds_lease(&view)
-            && let MembershipState::Joined(control) = &mut self.membership
-        {
-            control.report(engine.cluster.now());
-        }
         let known = &view.topology;
         self.dials.retain(|target, _| match target {
             DialTarget::Node(id) => known.node(*id).is_some(),

@@ -299,12 +299,7 @@ fn handshake_options(engine: &Engine, goal: &ReplicationGoal) -> HandshakeOption
     let announced_port = config.replica_announce_port;
     HandshakeOptions {
         user: config.masteruser,
-        // Nodes of older versions do not know the proof. All nodes of a cluster have the same password.
-        password: if config.masterauth.is_empty() && engine.cluster.is_on() {
-            config.requirepass
-        } else {
-            config.masterauth
-        },
+        password: config.masterauth,
         listening_port: match announced_port {
             // As in Redis: the port at which others replicate from this node.
             0 if (config.tls_replication || engine.cluster.is_on() && config.tls_cluster) && config.tls_port > 0 => {

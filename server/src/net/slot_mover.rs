@@ -36,7 +36,7 @@ use larder_engine::row::Flags;
 use larder_link::Dialer;
 use larder_observe::process;
 use larder_observe::spans;
-use larder_operations::{slot_keys, users};
+use larder_operations::slot_keys;
 use larder_store::hash::SLOTS_PER_STRIPE;
 use larder_wire::slot::{self, SLOTS, Slot};
 use std::collections::BTreeMap;
@@ -270,9 +270,6 @@ fn start_move<'a>(
 fn connect(engine: &Engine, view: &ClusterView, to: Id) -> Result<TargetConnection, MoveError> {
     let facts = view.topology.node(to).map(|node| &node.facts).ok_or(MoveError::NoPrimary)?;
     let mut connection = TargetConnection::open(&Dialer::for_cluster(engine), &facts.address.host, facts.address.port)?;
-    if let Some(password) = users::password_for_nodes(engine) {
-        connection.send(&[b"AUTH", password.as_bytes()])?;
-    }
     let proof = engine.cluster.proof(ProofPurpose::Import, to, facts.incarnation).ok_or(MoveError::NoProof)?;
     connection.send(&[b"CLUSTER", b"IMPORT", view.me.to_string().as_bytes(), proof.as_bytes()])?;
     connection.wait_for_replies(CONFIRM_MAX)?;
@@ -373,8 +370,6 @@ struct OutgoingMove<'a> {
     began: BTreeMap<Slot, u64>,
     is_moving: Box<[bool; SLOTS as usize]>,
     connection: TargetConnection,
-    /// Whether the target takes write times. Earlier versions do not.
-    sends_write_times: bool,
     /// The version of this node's function libraries before they were merged with the target's.
     functions_version: u64,
     cursor: StreamCursor<'a>,
@@ -407,7 +402,6 @@ impl<'a> OutgoingMove<'a> {
         connection.wait_for_replies(CONFIRM_MAX)?;
         let in_slots = slots.iter().flat_map(|slot| engine.store.databases_in_slot(slot.number()));
         connection.check_database(in_slots.max().unwrap_or(0))?;
-        let sends_write_times = connection.has_command("CACHE.WRITTEN")?;
         let functions_version = engine.functions.version();
         function_sync::merge(engine, view, &mut connection)?;
         let mut is_moving = Box::new([false; SLOTS as usize]);
@@ -426,7 +420,6 @@ impl<'a> OutgoingMove<'a> {
             began,
             is_moving,
             connection,
-            sends_write_times,
             functions_version,
             cursor,
             tracker,

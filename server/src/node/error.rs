@@ -9,7 +9,7 @@ use larder_engine::aof::AofError;
 use larder_engine::databases::MissingDatabase;
 use larder_engine::saving::SaveError;
 use larder_operations::users::UserSetupError;
-#[cfg(not(larder_without = "origins"))]
+#[cfg(feature = "origins")]
 use larder_origin_feature::OriginFileError;
 use larder_tls::error::TlsConfigError;
 use std::io;
@@ -37,7 +37,7 @@ pub enum StartError {
     Users(UserSetupError),
     /// The file of origins is not valid.
     #[error("{0}")]
-    #[cfg(not(larder_without = "origins"))]
+    #[cfg(feature = "origins")]
     Origins(OriginFileError),
     /// The file of origins names a database that the node does not have.
     #[error("the file of origins uses {0}")]
@@ -49,8 +49,8 @@ pub enum StartError {
     )]
     Runtime(io::Error),
     /// A setting needs a feature that the server was built without.
-    #[cfg(any(larder_without = "origins", larder_without = "sites"))]
-    #[error("this server was built without {0}: use a build that has them")]
+    #[cfg(not(all(feature = "origins", feature = "sites")))]
+    #[error("this server was built without {0}: turn on the feature `{0}` of the crate `larder`")]
     NotBuilt(&'static str),
 }
 

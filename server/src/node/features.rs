@@ -1,4 +1,4 @@
-//! Puts the features into a node. `RUSTFLAGS='--cfg larder_without="NAME"'` builds a server without one.
+//! Puts the features into a node. Origins and sites are features of Cargo, too.
 
 use super::error::StartError;
 use super::threads::FeatureThread;
@@ -10,9 +10,9 @@ use std::sync::Arc;
 pub fn add_commands() {
     larder_commands::table::extend(&[
         larder_advisor::COMMANDS,
-        #[cfg(not(larder_without = "origins"))]
+        #[cfg(feature = "origins")]
         larder_origin_feature::COMMANDS,
-        #[cfg(not(larder_without = "sites"))]
+        #[cfg(feature = "sites")]
         larder_sites_feature::COMMANDS,
     ]);
     larder_commands::table::set_sentinel_rows(larder_sentinel::COMMANDS);
@@ -35,7 +35,7 @@ pub(super) fn configured(config: &Config) -> Result<(Features, Vec<FeatureThread
     Ok((features, threads))
 }
 
-#[cfg(not(larder_without = "origins"))]
+#[cfg(feature = "origins")]
 fn add_origins(
     features: &mut Features,
     config: &Config,
@@ -52,18 +52,18 @@ fn add_origins(
     Ok(vec![("larder-origin", run_loads), ("larder-capture", run_feeds)])
 }
 
-#[cfg(larder_without = "origins")]
+#[cfg(not(feature = "origins"))]
 fn add_origins(_: &mut Features, _: &Config, _: &std::path::Path) -> Result<Vec<FeatureThread>, StartError> {
     Err(StartError::NotBuilt("origins"))
 }
 
-#[cfg(not(larder_without = "sites"))]
+#[cfg(feature = "sites")]
 fn add_sites(features: &mut Features, config: &Config) -> Result<FeatureThread, StartError> {
     larder_sites_feature::install(features, config);
     Ok(("larder-sites", larder_sites_feature::run))
 }
 
-#[cfg(larder_without = "sites")]
+#[cfg(not(feature = "sites"))]
 fn add_sites(_: &mut Features, _: &Config) -> Result<FeatureThread, StartError> {
     Err(StartError::NotBuilt("sites"))
 }

@@ -3,6 +3,7 @@
 mod addresses;
 mod agreement;
 mod bad_servers;
+mod bytes;
 mod cache;
 mod chaos;
 mod cluster;

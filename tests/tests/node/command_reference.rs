@@ -87,9 +87,9 @@ fn covers(info: &CommandInfo) -> &'static str {
     }
 }
 
-/// Whether the command can be called itself, not only its subcommands.
+/// Whether clients can call the command itself, not only its subcommands.
 fn is_callable(info: &CommandInfo) -> bool {
-    info.subcommands.is_empty() || info.row.optional_subcommand || !info.row.args.is_empty()
+    !info.row.is_internal && (info.subcommands.is_empty() || info.row.optional_subcommand || !info.row.args.is_empty())
 }
 
 #[test]

@@ -45,7 +45,6 @@ mod process;
 mod protocol;
 mod pubsub;
 mod rdb;
-mod released_bytes;
 mod reply_limits;
 mod rewrite;
 mod robust;

@@ -1,7 +1,7 @@
 //! What `CONFIG REWRITE` writes starts Larder with the same settings, and starts Redis, too.
 #![cfg(unix)]
 
-use larder::config::table::{ChangePolicy, SETTINGS};
+use larder_config::table::{ChangePolicy, SETTINGS};
 use larder_tests::database::TempFolder;
 use larder_tests::{Launch, Node, free_address, programs, wait_long, wait_until};
 use std::fs;

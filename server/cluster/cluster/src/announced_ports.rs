@@ -1,7 +1,7 @@
 //! The ports on which other nodes serve clients without cluster support.
 //!
 //! Only a node that answers Sentinel clients needs them. It asks each member once for every start of that member. The ports
-//! stay out of the Raft log, so earlier versions can read the log, and can lead the cluster meanwhile.
+//! stay out of the Raft log, so that Sentinel clients also learn of a stop while the cluster has no leader.
 
 use crate::id::Id;
 use crate::topology::Topology;
@@ -26,7 +26,7 @@ impl PortPair {
     }
 }
 
-/// What a node tells the others about itself. A node of an earlier version counts as having no ports.
+/// What a node tells the others about itself.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AnnouncedPorts {
     /// `forward-port` and `forward-tls-port`.

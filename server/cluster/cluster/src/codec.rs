@@ -13,7 +13,7 @@ pub enum DecodeError {
     #[error("{0} bytes follow its end")]
     TrailingBytes(usize),
     /// The value has a version that this node does not know.
-    #[error("it has version {found}, but this node only knows versions up to {known}: upgrade this node")]
+    #[error("it has format {found}, which this version of Larder cannot read (it writes format {known})")]
     Version { found: u8, known: u8 },
     /// A field has an impossible value.
     #[error("{0}")]

@@ -6,8 +6,7 @@
 //! to send and the changes.
 //!
 //! **Leadership.** An elected leader waits until a majority has confirmed it in its term and it has applied all
-//! earlier entries. Only then does it know the primaries. While it grants the leases, because a node of an earlier version
-//! is in the cluster, it renews the confirmation constantly: a leader that may have a successor must not grant any.
+//! earlier entries. Only then does it know the primaries.
 
 mod abandonment;
 mod leader;
@@ -16,7 +15,6 @@ mod recovery;
 mod requests;
 #[cfg(test)]
 mod tests;
-mod versions;
 
 use super::bus::{ChangeOutcome, Message};
 use super::codec::DecodeError;
@@ -25,12 +23,10 @@ use super::consensus::{
     self, CommittedEntry, Consensus, EntryPayload, Index, MemberId, RaftRole, ResumeError, StepOutput, TicketOutcome,
 };
 use super::id::Id;
-use super::orchestrator::{NodeReport, OrchestratorSettings, ReportReply, StopImpact};
-use super::primary_lease::PrimaryLease;
+use super::orchestrator::{NodeReport, OrchestratorSettings, StopImpact};
 use super::round_trips::RoundTrips;
 use super::shard_lease::{LeaseView, PrimaryContact};
 use super::topology::{ChangeError, NodeFacts, Topology, TopologyChange, decode_change};
-use super::version::ProtocolVersion;
 use leader::LeaderState;
 pub use notices::ClusterNotice;
 pub use recovery::{RecoveryError, RecoveryPreview};
@@ -39,14 +35,12 @@ use requests::{PendingRequests, RequestOrigin};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-pub use versions::AnnouncedVersion;
 
 /// The time between two calls of [`ControlPlane::tick`].
 pub const TICK: Duration = Duration::from_millis(50);
 
-/// Ticks between two reports to the leader, and between two that renew a lease.
+/// Ticks between two reports to the leader.
 const REPORT_TICKS: u64 = 5;
-const RENEWING_REPORT_TICKS: u64 = 2;
 
 /// Raft's clock runs at most this many times slower, so that an election timeout stays ten round trips long.
 const STRETCH_MAX: u64 = 10;
@@ -63,8 +57,7 @@ const REGISTER_TICKS: u64 = 10;
 /// Ticks between two attempts to write a journal that has failed. Each may read and write all of it.
 const JOURNAL_RETRY_TICKS: u64 = 5;
 
-/// A gap between two ticks that is longer than this means that the process or the machine was suspended. A
-/// shorter gap, with the intervals between reports before and after it, must fit into a lease.
+/// A gap between two ticks that is longer than this means that the process or the machine was suspended.
 const SUSPENSION_MIN: Duration = Duration::from_millis(500);
 
 /// Nodes whose stops begin within this time know of each other, and hand nothing to one another.
@@ -93,7 +86,6 @@ pub struct ControlPlane<D> {
     /// The tick before which a failed write is not repeated.
     journal_retry_tick: u64,
     topology: Topology,
-    lease: PrimaryLease,
     /// The voters of the last [`LeaseView`].
     voters: BTreeSet<u64>,
     /// Whether the voters may have changed since. A step that fails may have applied entries, too.
@@ -105,8 +97,6 @@ pub struct ControlPlane<D> {
     results: BTreeMap<u64, Result<(), ChangeError>>,
     /// The ids behind Raft numbers, as the nodes themselves announced them. The topology may not contain them yet.
     ids_by_number: BTreeMap<u64, Id>,
-    /// The versions of this node, and of those that it has heard from.
-    announced_versions: BTreeMap<Id, AnnouncedVersion>,
     /// The latest health summary from the leader.
     health: HealthSummary,
     hand_over_to: Option<Id>,
@@ -155,8 +145,6 @@ pub struct HealthSummary {
     pub silent: BTreeSet<Id>,
     /// The offset of each node in the stream of its shard.
     pub offsets: BTreeMap<Id, u64>,
-    /// The lowest version that the members run, if it is known. It falls again when a node is rolled back.
-    pub version: Option<ProtocolVersion>,
 }
 
 /// Why the control plane cannot continue.
@@ -189,17 +177,14 @@ impl<D: Disk> ControlPlane<D> {
     ) -> Result<ControlPlane<D>, ControlError> {
         let options = consensus::ConsensusOptions { member: MemberId(me.number), incarnation: me.facts.incarnation };
         let consensus = Consensus::new(options, recovered).map_err(ControlError::Log)?;
-        let own_version = AnnouncedVersion { incarnation: me.facts.incarnation, version: ProtocolVersion::CURRENT };
         Ok(ControlPlane {
             pending: PendingRequests::new(me.facts.incarnation),
-            announced_versions: BTreeMap::from([(me.node, own_version)]),
             me,
             settings,
             consensus,
             journal,
             journal_retry_tick: 0,
             topology: Topology::default(),
-            lease: PrimaryLease::default(),
             voters: BTreeSet::new(),
             has_applied: false,
             was_superseded: false,
@@ -246,13 +231,6 @@ impl<D: Disk> ControlPlane<D> {
         }
         self.register(now);
         if self.ticks.is_multiple_of(REPORT_TICKS) {
-            self.raise_version(now);
-        }
-        if self.ticks.is_multiple_of(if self.topology.has_shard_leases() {
-            REPORT_TICKS
-        } else {
-            RENEWING_REPORT_TICKS
-        }) {
             self.report(now);
         }
         self.lead_tick(now);
@@ -320,7 +298,7 @@ impl<D: Disk> ControlPlane<D> {
             Message::ReportReply { sent_us, reply } => {
                 let sent = Duration::from_micros(sent_us);
                 self.round_trips.add(now.saturating_sub(sent));
-                self.take_report_reply(sent, &reply);
+                self.hand_over_to = reply.hand_over_to;
             }
             Message::Propose { number, change } => {
                 self.handle_peer_request(now, from, number, ControlRequest::Change(change))
@@ -353,12 +331,6 @@ impl<D: Disk> ControlPlane<D> {
     /// this number, within some seconds.
     pub fn submit(&mut self, now: Duration, number: u64, request: ControlRequest) {
         self.submit_as(now, RequestOrigin::Local(number), request);
-    }
-
-    /// Stops accepting writes as the primary of this epoch, so that another node can be promoted at once. This cannot
-    /// be taken back: see [`PrimaryLease::relinquish`].
-    pub fn relinquish_lease(&mut self, epoch: u64) {
-        self.lease.relinquish(epoch);
     }
 
     /// Tells the leader that this node is about to stop, and asks what the cluster would lose with it. Returns the
@@ -412,6 +384,13 @@ impl<D: Disk> ControlPlane<D> {
         }
     }
 
+    /// The node at the address of this member has answered with another protocol version.
+    pub fn peer_has_other_version(&mut self, now: Duration, id: Id) {
+        if let Some(leader) = &mut self.leader_state {
+            leader.note_other_version(now, id);
+        }
+    }
+
     // --- state
 
     pub fn me(&self) -> &LocalNode {
@@ -420,11 +399,6 @@ impl<D: Disk> ControlPlane<D> {
 
     pub fn topology(&self) -> &Topology {
         &self.topology
-    }
-
-    /// The epoch and the end of this node's lease from the leader.
-    pub fn lease(&self) -> Option<(u64, Duration)> {
-        self.lease.lease()
     }
 
     /// The replica to which this node should hand over its shard.
@@ -495,9 +469,8 @@ impl<D: Disk> ControlPlane<D> {
         }
     }
 
-    /// Sends a report to the leader. Besides the periodic reports, a newly promoted node
-    /// calls this to get its lease sooner.
-    pub fn report(&mut self, now: Duration) {
+    /// Sends a report to the leader.
+    fn report(&mut self, now: Duration) {
         if self.stopping_since.is_some() {
             // A new leader that only got the report would count on the vote of this node, and let the next one stop.
             self.announce_stop(now);
@@ -507,28 +480,16 @@ impl<D: Disk> ControlPlane<D> {
             incarnation: self.me.facts.incarnation,
             epoch: self.topology.epoch(),
             offset: self.offset,
-            contact: self.topology.has_shard_leases().then_some(self.contact),
-            stream_epoch: if self.topology.version() >= ProtocolVersion::STREAM_EPOCHS {
-                self.stream_epoch
-            } else {
-                None
-            },
+            contact: self.contact,
+            stream_epoch: self.stream_epoch,
         };
         if self.is_leader() {
             if let Some(reply) = self.reply_to_report(now, report) {
-                self.take_report_reply(now, &reply);
+                self.hand_over_to = reply.hand_over_to;
             }
         } else if let Some(leader) = self.leader() {
             self.out.messages.push((leader, Message::Report { sent_us: now.as_micros() as u64, report }));
         }
-    }
-
-    fn take_report_reply(&mut self, sent: Duration, reply: &ReportReply) {
-        // A leader that is behind must not let a new primary serve while its predecessor has promises.
-        if !self.topology.has_shard_leases() {
-            self.lease.renew(sent, reply, self.settings.lease);
-        }
-        self.hand_over_to = reply.hand_over_to;
     }
 
     // --- steps
@@ -559,7 +520,7 @@ impl<D: Disk> ControlPlane<D> {
             if self.out.topology_changed || was_superseded || voters != self.voters {
                 self.voters = voters;
                 let topology = Arc::new(self.topology.clone());
-                self.out.lease_view = Some(LeaseView { topology, voters: self.voters.clone() });
+                self.out.lease_view = Some(LeaseView::new(topology, self.voters.clone()));
             }
         }
         Ok(std::mem::take(&mut self.out))

@@ -5,19 +5,8 @@
 //! from the current state. So it does not matter which earlier proposals succeeded, or whether another leader made
 //! them.
 //!
-//! **Leases.** A primary may accept writes only while it has a lease, which it gets [from its shard](super::shard_lease).
-//! While a node of an earlier version is in the cluster, the reply to each of its reports renews it instead. Another node
-//! is then promoted only after the lease has expired.
-//!
-//! * The holder measures the lease from the time when it *sent* the report, the leader from the time of arrival. So
-//!   the lease ends first at the holder, as long as both clocks run at nearly the same rate.
-//! * A leader that may have a successor grants no leases. That is the case once a majority has not followed it for
-//!   [`OrchestratorSettings::confirmation_age_max`]. A new leader does not know the leases of its predecessor. It
-//!   waits for that time plus the duration of a lease.
-//! * A leader that has proposed a promotion grants no more leases to the old primary. The promotion may be in the log
-//!   although this leader cannot see it yet, and then its successor would not wait for such a lease.
-//!
-//! See Gray and Cheriton, "Leases" (1989).
+//! A primary accepts writes only while it has a lease [from its shard](super::shard_lease). So no decision here can give a
+//! shard two writers.
 
 mod abandonment;
 mod failover;
@@ -43,13 +32,6 @@ pub use voters::{MemberNumbers, VoterChange};
 /// Timeouts and limits of the orchestrator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OrchestratorSettings {
-    /// How long a lease lasts, from the moment when the report was sent.
-    pub lease: Duration,
-    /// The maximum difference between two clocks during a lease. The leader waits for this much longer.
-    pub lease_slack: Duration,
-    /// A leader grants no leases if the last confirmation by a majority is older than this: there may be another
-    /// leader. It must be shorter than the election timeout.
-    pub confirmation_age_max: Duration,
     /// The setting `cluster-node-timeout`. A node that has not reported for this long is not promoted, and loses its vote
     /// if another node can take it. As a primary it is replaced, unless its replica still hears it.
     pub silence_max: Duration,
@@ -74,9 +56,6 @@ pub struct OrchestratorSettings {
 impl Default for OrchestratorSettings {
     fn default() -> OrchestratorSettings {
         OrchestratorSettings {
-            lease: Duration::from_millis(800),
-            lease_slack: Duration::from_millis(80),
-            confirmation_age_max: Duration::from_millis(250),
             silence_max: Duration::from_secs(3),
             lost_after: Duration::from_secs(60),
             forget_after: Duration::from_secs(600),
@@ -98,19 +77,14 @@ pub struct NodeReport {
     pub epoch: u64,
     /// The position of the node in the stream of its shard; `None` while it is loading data.
     pub offset: Option<u64>,
-    /// `None` from and for earlier versions.
-    pub contact: Option<PrimaryContact>,
-    /// The epoch of the shard in which that stream was last written. Only streams for append-only files say so. It is sent
-    /// only together with `contact`.
+    pub contact: PrimaryContact,
+    /// The epoch of the shard in which that stream was last written. Only streams for append-only files say so.
     pub stream_epoch: Option<u64>,
 }
 
 /// The leader's reply to a report.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReportReply {
-    /// The shard and the epoch for which the node may accept writes as the primary. The lease
-    /// starts when the report was sent.
-    pub lease: Option<(ShardId, u64)>,
     /// The replica to which the node should hand over its shard. It must hold writes back until the replica has all
     /// of them, and then propose the promotion.
     pub hand_over_to: Option<Id>,
@@ -134,18 +108,14 @@ pub struct Orchestrator {
     /// The registered incarnation of each node, and when this leader first saw it in the topology.
     registrations: BTreeMap<Id, (u64, Duration)>,
     reports: BTreeMap<Id, LastReport>,
-    /// When a majority last followed this leader.
-    confirmed_at: Duration,
-    /// For each shard: the epoch of its primary, and when it last got a lease or was first seen as the primary.
-    last_leases: BTreeMap<ShardId, (u64, Duration)>,
-    /// The shards and epochs of primaries that are being replaced, until the outcome is known.
-    promoting: BTreeSet<(ShardId, u64)>,
     /// The primaries that should hand over, and to which replica.
     hand_overs: BTreeMap<ShardId, Id>,
     /// The failovers that were requested.
     requests: BTreeMap<ShardId, FailoverRequest>,
     /// The nodes at whose address nothing has listened since their last report.
     gone: BTreeSet<Id>,
+    /// When each node last answered with another protocol version.
+    other_version_at: BTreeMap<Id, Duration>,
     /// The latest report of quiet shards from each voter, and when it arrived.
     quiet: BTreeMap<Id, (Duration, QuietShards)>,
     /// When a failover was last proposed.
@@ -209,31 +179,22 @@ struct OrchestratorView<'a> {
 impl Orchestrator {
     /// Starts to lead. All times come from one monotonic clock.
     pub fn new(now: Duration, settings: OrchestratorSettings) -> Orchestrator {
-        let (reports, last_leases, promoting, hand_overs, requests, stopping) = Default::default();
-        let (leader_since, confirmed_at) = (now, now);
         Orchestrator {
             settings,
-            leader_since,
+            leader_since: now,
             expected_since: None,
             registrations: BTreeMap::new(),
-            confirmed_at,
-            reports,
-            last_leases,
-            promoting,
-            hand_overs,
-            requests,
-            stopping,
+            reports: BTreeMap::new(),
+            hand_overs: BTreeMap::new(),
+            requests: BTreeMap::new(),
+            stopping: BTreeMap::new(),
+            other_version_at: BTreeMap::new(),
             vacating: BTreeSet::new(),
             gone: BTreeSet::new(),
             quiet: BTreeMap::new(),
             promoted_at: None,
             plan: None,
         }
-    }
-
-    /// Records that a majority followed this leader at this time.
-    pub fn confirm_leadership(&mut self, at: Duration) {
-        self.confirmed_at = self.confirmed_at.max(at);
     }
 
     /// Changes [`OrchestratorSettings::silence_max`].
@@ -244,6 +205,11 @@ impl Orchestrator {
     /// Records that nothing listens at the address of a node, so that its process has ended.
     pub fn note_gone(&mut self, id: Id) {
         self.gone.insert(id);
+    }
+
+    /// Records that a node runs, but cannot report because it has another protocol version. Its data is not given up.
+    pub fn note_other_version(&mut self, now: Duration, id: Id) {
+        self.other_version_at.insert(id, now);
     }
 
     /// Handles the report of a node and returns the reply.
@@ -265,20 +231,8 @@ impl Orchestrator {
         self.gone.remove(&id);
         let Some(shard_id) = node.shard else { return ReportReply::default() };
         let shard = topology.shard(shard_id).filter(|shard| shard.primary == id && shard.has_valid_primary());
-        let is_confirmed = now.saturating_sub(self.confirmed_at) <= self.settings.confirmation_age_max;
-        let is_being_replaced =
-            self.requests.get(&shard_id).is_some_and(|request| request.forced && request.node != id);
-        let shard = shard.filter(|shard| !is_being_replaced && !self.promoting.contains(&(shard_id, shard.epoch)));
         let Some(shard) = shard else { return ReportReply::default() };
-        let hand_over_to = self.hand_overs.get(&shard_id).copied().filter(|to| shard.replicas.contains(to));
-        if topology.has_shard_leases() {
-            return ReportReply { lease: None, hand_over_to };
-        }
-        if !is_confirmed {
-            return ReportReply::default();
-        }
-        self.last_leases.insert(shard_id, (shard.epoch, now));
-        ReportReply { lease: Some((shard_id, shard.epoch)), hand_over_to }
+        ReportReply { hand_over_to: self.hand_overs.get(&shard_id).copied().filter(|to| shard.replicas.contains(to)) }
     }
 
     /// When this node became the leader.
@@ -286,8 +240,8 @@ impl Orchestrator {
         self.leader_since
     }
 
-    /// Requests a failover to this replica. The primary hands over first. A `forced` failover only waits until the
-    /// lease of the primary has expired, and accepts that the replica may lack writes.
+    /// Requests a failover to this replica. The primary hands over first. A `forced` failover does not wait for
+    /// that, and accepts that the replica may lack writes.
     ///
     /// A primary that is about to stop names itself to ask for other shards (`vacating.rs`) in place of a replica.
     ///
@@ -316,8 +270,8 @@ impl Orchestrator {
         if self.reports.get(&node).is_none_or(|last| now.saturating_sub(last.received_at) > self.settings.silence_max) {
             return Err(FailoverError::Silent(node));
         }
-        let contact = self.reports.get(&node).and_then(|last| last.report.contact);
-        let is_known = contact.is_none_or(|contact| contact.is_known) || shard.quorum_members.contains(&node);
+        let has_heard = self.reports.get(&node).is_some_and(|last| last.report.contact.is_known);
+        let is_known = has_heard || shard.quorum_members.contains(&node);
         if !is_known && shard.has_valid_primary() && !self.gone.contains(&shard.primary) {
             return Err(FailoverError::UnknownToPrimary(node));
         }
@@ -325,14 +279,12 @@ impl Orchestrator {
         Ok(())
     }
 
-    /// Returns the next changes. The caller proposes all of them and calls this again once it knows all outcomes. An
-    /// earlier call would forget promotions that are still pending.
+    /// Returns the next changes. The caller proposes all of them and calls this again once it knows all outcomes.
     pub fn decide(&mut self, now: Duration, topology: &Topology, members: &MemberNumbers) -> Vec<ProposedChange> {
         self.track_nodes(now, topology);
         self.stopping
             .retain(|id, incarnation| topology.node(*id).is_some_and(|node| node.facts.incarnation == *incarnation));
         self.vacating.retain(|id| self.stopping.contains_key(id));
-        self.track_primaries(now, topology);
         self.requests.retain(|id, request| {
             let shard = topology.shard(*id).filter(|shard| shard.replicas.contains(&request.node));
             shard.is_some() && now < request.until
@@ -348,9 +300,9 @@ impl Orchestrator {
         }
         changes.extend(roles);
         let promotions = failover::decide(&view);
-        let promoting: BTreeSet<_> = promotions.iter().map(|promotion| (promotion.shard, promotion.epoch)).collect();
+        let is_promoting = !promotions.is_empty();
         // After a change of the voters, a new primary would have to wait for its first lease.
-        let keeps_voters = !promotions.is_empty() || failover::is_near(&view);
+        let keeps_voters = is_promoting || failover::is_near(&view);
         let mut proposed: Vec<ProposedChange> =
             promotions.into_iter().map(|promotion| ProposedChange::Change(promotion.into())).collect();
         // If a new shard is being created, it gets the unowned slots first.
@@ -362,10 +314,11 @@ impl Orchestrator {
         let change = voters::decide(&view, members);
         let is_of_voters = |change: &VoterChange| !change.promote.is_empty() || !change.demote.is_empty();
         proposed.extend(change.filter(|change| !(keeps_voters && is_of_voters(change))).map(ProposedChange::Voters));
-        if !promoting.is_empty() {
+        if is_promoting {
             self.promoted_at = Some(now);
         }
-        (self.hand_overs, self.plan, self.promoting) = (hand_overs, plan, promoting);
+        self.hand_overs = hand_overs;
+        self.plan = plan;
         proposed
     }
 
@@ -373,6 +326,7 @@ impl Orchestrator {
     fn track_nodes(&mut self, now: Duration, topology: &Topology) {
         self.reports.retain(|id, _| topology.node(*id).is_some());
         self.gone.retain(|id| topology.node(*id).is_some());
+        self.other_version_at.retain(|id, _| topology.node(*id).is_some());
         let expected_since = topology.nodes().keys().map(|id| (*id, self.expected_since(*id, now))).collect();
         self.expected_since = Some(expected_since);
         self.registrations.retain(|id, (incarnation, _)| {
@@ -388,18 +342,6 @@ impl Orchestrator {
         self.expected_since.as_ref().map_or(self.leader_since, |since| since.get(&id).copied().unwrap_or(now))
     }
 
-    /// Gives a newly promoted primary time to request its lease. Otherwise another node would be promoted at once.
-    fn track_primaries(&mut self, now: Duration, topology: &Topology) {
-        self.last_leases.retain(|id, _| topology.shard(*id).is_some());
-        for (id, shard) in topology.shards().iter().filter(|(_, shard)| shard.has_valid_primary()) {
-            if self.last_leases.get(id).is_none_or(|(epoch, _)| *epoch != shard.epoch) {
-                self.last_leases.insert(*id, (shard.epoch, now));
-            }
-        }
-    }
-}
-
-impl Orchestrator {
     /// Whether another incarnation of this node has reported recently.
     pub fn has_duplicate_id(&self, now: Duration, id: Id, incarnation: u64) -> bool {
         self.reports.get(&id).is_some_and(|last| {
@@ -481,16 +423,14 @@ impl OrchestratorView<'_> {
     }
 
     /// Whether no primary still accepts writes for slots that an operator has taken away from it. Each has reported that
-    /// it knows the change, or its lease has expired.
+    /// it knows the change, or its process has ended.
     fn may_assign_slots(&self) -> bool {
         let released_at = self.topology.released_at();
-        let lease_max = self.settings().lease + self.settings().lease_slack;
         let knows = |id: Id| {
             let report = self.report(id).filter(|report| self.is_current(report));
             // A shard renews its lease without the leader, so silence does not end it.
-            let has_lapsed = || self.orchestrator.gone.contains(&id) || !self.topology.has_shard_leases();
-            report.is_some_and(|report| report.epoch >= released_at)
-                || self.silence(id) > lease_max && self.has_failed(id) && has_lapsed()
+            let has_ended = self.orchestrator.gone.contains(&id) && self.has_failed(id);
+            report.is_some_and(|report| report.epoch >= released_at) || has_ended
         };
         released_at == 0 || self.topology.shards().values().all(|shard| knows(shard.primary))
     }

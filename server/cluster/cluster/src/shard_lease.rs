@@ -19,9 +19,6 @@
 //! The leader's decisions therefore matter only for liveness. Whatever it promotes and when, a shard has one writer.
 //! The exception is a shard that is cut off as a whole, and whose primary is removed by force: nobody can tell it from
 //! a dead one. With `cluster-abandon-after`, such a shard stops by itself: see [`QuietShards`].
-//!
-//! Nodes of earlier versions make no promises. While the topology has one, the [leader's leases](super::primary_lease) apply.
-//! Neither kind of lease knows of the other, so after a switch a new primary waits for [`LENGTH_MAX`], too.
 
 mod abandonment;
 mod promises;
@@ -43,6 +40,11 @@ const LENGTH_MIN: Duration = Duration::from_millis(800);
 
 /// The longest promise. Between the bounds, it follows the round trips.
 pub const LENGTH_MAX: Duration = Duration::from_secs(2);
+
+/// After its restart, a node's promises count again after this time. Until then, a shard that loses a member may have no lease.
+pub fn rest_time() -> Duration {
+    promises::outlasting(LENGTH_MAX)
+}
 
 /// The time between two requests of a primary that has its lease.
 pub const ASK_INTERVAL: Duration = Duration::from_millis(200);
@@ -94,16 +96,20 @@ pub struct Promise {
 /// What the control plane knows, as far as leases depend on it.
 #[derive(Clone, Debug, Default)]
 pub struct LeaseView {
-    pub topology: Arc<Topology>,
-    /// Empty while the voters change.
-    pub voters: BTreeSet<u64>,
+    topology: Arc<Topology>,
+    voters: BTreeSet<u64>,
+    voter_ids: BTreeSet<Id>,
+    /// A number by which two nodes see whether they know the same voters. It is 0 only in the default view.
+    fingerprint: u64,
 }
 
 impl LeaseView {
-    /// A number other than 0 by which two nodes see whether they know the same voters.
-    fn voters_fingerprint(&self) -> u64 {
-        let bytes: Vec<u8> = self.voters.iter().flat_map(|number| number.to_le_bytes()).collect();
-        larder_base::crc64::crc64(!0, &bytes) | 1
+    /// `voters` are their numbers in the Raft log. There are none while they change.
+    pub fn new(topology: Arc<Topology>, voters: BTreeSet<u64>) -> LeaseView {
+        let voting = topology.nodes().iter().filter(|(_, node)| voters.contains(&node.number));
+        let voter_ids = voting.map(|(id, _)| *id).collect();
+        let bytes: Vec<u8> = voters.iter().flat_map(|number| number.to_le_bytes()).collect();
+        LeaseView { topology, voters, voter_ids, fingerprint: larder_base::crc64::crc64(!0, &bytes) | 1 }
     }
 
     fn shard_of(&self, id: Id) -> Option<(ShardId, &Shard)> {
@@ -127,29 +133,22 @@ pub struct ShardLeases {
     me: Id,
     incarnation: u64,
     view: LeaseView,
-    /// Whether all nodes of the view make promises.
-    is_in_force: bool,
-    /// After a switch between both kinds of lease: until when only the epoch that this node served then may go on.
-    switch: Option<(Duration, Option<u64>)>,
     /// Whether the view has this start of the node. Until then it may be older than a view from before the restart.
     is_registered: bool,
-    fingerprint: u64,
-    voter_ids: BTreeSet<Id>,
+    /// Whether the node has had a view.
+    has_view: bool,
     given: GivenPromises,
     promise_times: PromiseTimes,
     /// The setting `cluster-abandon-after`.
     abandon_delay: Option<Duration>,
     /// Until then, promises from before the node's start may be in force.
     rested_at: Duration,
-    /// The same for the other nodes, as far as the topology has shown their restarts.
-    others_rested_at: Duration,
     /// Until then, promises of earlier voters, and promises to a node that has left the own shard, may be in force.
     voters_settled_at: Duration,
     members_settled_at: Duration,
     /// `None` unless this node is the primary of a shard.
     term: Option<PrimaryTerm>,
     relinquished_epoch: u64,
-    leader_lease: Option<(u64, Duration)>,
     round_trips: RoundTrips,
     /// When the own primary last said that it serves.
     primary_heard_at: Duration,
@@ -179,26 +178,21 @@ struct PrimaryTerm {
 impl ShardLeases {
     /// `is_restart` says that an earlier process may have made promises under this id.
     pub fn new(now: Duration, (me, incarnation): (Id, u64), is_restart: bool) -> ShardLeases {
-        let rested_at = if is_restart { now + promises::outlasting(LENGTH_MAX) } else { now };
+        let rested_at = if is_restart { now + rest_time() } else { now };
         ShardLeases {
             me,
             incarnation,
             view: LeaseView::default(),
-            is_in_force: false,
-            switch: None,
             is_registered: false,
-            fingerprint: 0,
-            voter_ids: BTreeSet::new(),
+            has_view: false,
             given: GivenPromises::default(),
             promise_times: PromiseTimes { since: now, by_shard: BTreeMap::new() },
             abandon_delay: None,
             rested_at,
-            others_rested_at: now,
             voters_settled_at: rested_at,
             members_settled_at: rested_at,
             term: None,
             relinquished_epoch: 0,
-            leader_lease: None,
             round_trips: RoundTrips::default(),
             primary_heard_at: now,
             is_known_to_primary: false,
@@ -212,20 +206,9 @@ impl ShardLeases {
     /// any later message, also of the control plane.
     pub fn set_view(&mut self, now: Duration, view: LeaseView) {
         let settled_at = now + promises::outlasting(LENGTH_MAX);
-        if view.voters != self.view.voters && self.fingerprint != 0 {
+        if view.voters != self.view.voters && self.has_view {
             self.voters_settled_at = settled_at;
             self.promise_times.since = now;
-        }
-        for (id, node) in view.topology.nodes() {
-            let before = self.view.topology.node(*id);
-            if *id != self.me && before.is_some_and(|before| before.facts.incarnation != node.facts.incarnation) {
-                self.others_rested_at = settled_at;
-            }
-        }
-        let is_in_force = view.topology.has_shard_leases();
-        if is_in_force != self.is_in_force && !self.view.topology.nodes().is_empty() {
-            let served = self.lease().filter(|(_, until)| !until.is_zero()).map(|(epoch, _)| epoch);
-            self.switch = Some((settled_at, served));
         }
         if view.topology.cluster().is_none() {
             // The epoch may go on after a recovery, and a late release would then end a new promise.
@@ -251,10 +234,7 @@ impl ShardLeases {
         }
         self.given.forget_expired(now);
         self.promise_times.by_shard.retain(|id, _| view.topology.shard(*id).is_some());
-        let voters = view.topology.nodes().iter().filter(|(_, node)| view.voters.contains(&node.number));
-        self.voter_ids = voters.map(|(id, _)| *id).collect();
-        self.fingerprint = view.voters_fingerprint();
-        self.is_in_force = is_in_force;
+        self.has_view = true;
         self.is_registered = is_registered;
         self.view = view;
         self.update_lease(now);
@@ -263,12 +243,10 @@ impl ShardLeases {
         }
     }
 
-    /// Takes the epoch and the end of a lease from the leader.
-    pub fn set_leader_lease(&mut self, lease: Option<(u64, Duration)>) {
-        self.leader_lease = lease;
-    }
-
     /// Gives up the lease of this epoch for good, so that a successor need not wait for it.
+    ///
+    /// It cannot be taken back: the promotion may succeed although this node does not learn of it. If the promotion fails,
+    /// the node proposes its own promotion, which starts a new epoch.
     pub fn relinquish(&mut self, epoch: u64) {
         self.relinquished_epoch = self.relinquished_epoch.max(epoch);
         if self.term.as_ref().is_some_and(|term| term.epoch <= epoch) {
@@ -278,7 +256,6 @@ impl ShardLeases {
 
     /// Asks for promises if that is due. Returns when to call this again; `None` means after the next view.
     pub fn tick(&mut self, now: Duration) -> Option<Duration> {
-        self.switch.take_if(|(settled_at, _)| *settled_at <= now);
         let is_serving = self.lease().is_some_and(|(_, until)| now < until);
         let term = self.term.as_mut()?;
         let has_woken = term.asked_at.is_some_and(|at| now.saturating_sub(at) > SUSPENSION_MIN);
@@ -291,9 +268,7 @@ impl ShardLeases {
             return Some(due);
         }
         term.asked_at = Some(now);
-        if self.is_in_force {
-            self.ask(now, is_serving);
-        }
+        self.ask(now, is_serving);
         Some(now + interval)
     }
 
@@ -317,12 +292,7 @@ impl ShardLeases {
 
     /// The epoch in which this node may accept writes, and until when.
     pub fn lease(&self) -> Option<(u64, Duration)> {
-        let term = self.term.as_ref()?;
-        if self.switch.is_some_and(|(_, served)| served != Some(term.epoch)) {
-            return Some((term.epoch, Duration::ZERO));
-        }
-        let from_leader = self.leader_lease.filter(|(epoch, _)| *epoch == term.epoch);
-        Some((term.epoch, term.until.max(from_leader.map_or(Duration::ZERO, |(_, until)| until))))
+        self.term.as_ref().map(|term| (term.epoch, term.until))
     }
 
     /// The shard for which this node may accept writes now, and its epoch.
@@ -338,12 +308,6 @@ impl ShardLeases {
 
     pub fn primary_contact(&self, now: Duration) -> PrimaryContact {
         PrimaryContact { silence: now.saturating_sub(self.primary_heard_at), is_known: self.is_known_to_primary }
-    }
-
-    /// When the promises of all nodes that have restarted count again. Until then, a shard that loses a member may have
-    /// no lease.
-    pub fn others_rested_at(&self) -> Duration {
-        self.others_rested_at
     }
 
     pub fn topology(&self) -> &Topology {
@@ -366,7 +330,7 @@ impl ShardLeases {
         let others_until = term.members_until(shard.replicas.iter().copied());
         let needs_voters = !term.has_succeeded || others_until < now + 2 * ASK_INTERVAL + round_trip + ASK_INTERVAL / 2;
         let needs_voters = needs_voters || term.confirmations.are_due(now, self.abandon_delay);
-        let asked = if needs_voters { &members | &self.voter_ids } else { members.clone() };
+        let asked = if needs_voters { &members | &self.view.voter_ids } else { members.clone() };
         let (shard, epoch) = (term.shard, term.epoch);
         for to in asked {
             let request =
@@ -384,7 +348,7 @@ impl ShardLeases {
     fn take_promise(&mut self, from: Id, request: PromiseRequest, promise: Option<Promise>) {
         let term = self.term.as_mut().filter(|term| (term.shard, term.epoch) == (request.shard, request.epoch));
         let (Some(term), Some(promise)) = (term, promise) else { return };
-        term.confirmations.add(from, promise, request.sent, (self.fingerprint, self.view.voters.len()));
+        term.confirmations.add(from, promise, request.sent, (self.view.fingerprint, self.view.voters.len()));
         let until = request.sent + request.length;
         // Replies may arrive out of order.
         if term.promises.get(&from).is_none_or(|(_, known)| *known <= until) {
@@ -395,8 +359,9 @@ impl ShardLeases {
     fn update_lease(&mut self, now: Duration) {
         let (Some(term), Some((_, shard))) = (&mut self.term, self.view.shard_of(self.me)) else { return };
         let majority_until = |needs_rest: bool| {
-            let counts = |promise: &Promise| promise.voters == self.fingerprint && (promise.is_rested || !needs_rest);
-            let of_voters = self.voter_ids.iter().filter_map(|id| term.promises.get(id));
+            let counts =
+                |promise: &Promise| promise.voters == self.view.fingerprint && (promise.is_rested || !needs_rest);
+            let of_voters = self.view.voter_ids.iter().filter_map(|id| term.promises.get(id));
             let mut ends: Vec<Duration> = of_voters.filter(|(it, _)| counts(it)).map(|(_, until)| *until).collect();
             ends.sort_unstable_by_key(|until| std::cmp::Reverse(*until));
             ends.get(self.view.voters.len() / 2).copied().unwrap_or_default()
@@ -422,7 +387,7 @@ impl ShardLeases {
     // --- as a member or voter
 
     fn promise(&mut self, now: Duration, to: Id, request: PromiseRequest) -> Option<Promise> {
-        let shard = self.view.topology.shard(request.shard).filter(|_| self.is_in_force)?;
+        let shard = self.view.topology.shard(request.shard)?;
         if (shard.primary, shard.epoch) != (to, request.epoch) || request.length > LENGTH_MAX {
             return None;
         }
@@ -432,7 +397,8 @@ impl ShardLeases {
                 self.primary_heard_at = now;
             }
         }
-        let voters = if self.is_registered && self.voter_ids.contains(&self.me) { self.fingerprint } else { 0 };
+        let voters =
+            if self.is_registered && self.view.voter_ids.contains(&self.me) { self.view.fingerprint } else { 0 };
         if !self.given.give(now, to, request) {
             return None;
         }

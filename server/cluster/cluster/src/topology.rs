@@ -28,7 +28,6 @@ mod users;
 use super::id::{Id, ShardId};
 use super::placement::SlotMap;
 use super::slot_ranges::SlotRanges;
-use super::version::ProtocolVersion;
 use abandonment::AbandonmentState;
 pub use change::{ChangeError, TopologyChange};
 pub use codec::{decode_change, encode_change};
@@ -87,8 +86,6 @@ pub struct Topology {
     /// Empty while there are no `user_configurations`.
     edit_log: EditLog,
     abandonment: AbandonmentState,
-    /// `None` up to [`ProtocolVersion::MARKED_MAX`], so that builds without this field can read the topology.
-    version: Option<ProtocolVersion>,
     /// The numbers of the next node and the next shard.
     next_node: u64,
     next_shard: u32,
@@ -229,7 +226,6 @@ impl Default for Topology {
             user_configurations: BTreeMap::new(),
             edit_log: EditLog::default(),
             abandonment: AbandonmentState::default(),
-            version: None,
             next_node: 1,
             next_shard: 1,
         }
@@ -245,17 +241,10 @@ impl Topology {
         self.epoch
     }
 
-    /// The newest version of the protocol that all nodes know.
-    pub fn version(&self) -> ProtocolVersion {
-        self.version.unwrap_or_else(|| {
-            let marked = self.nodes.values().map(|node| ProtocolVersion::marked_in(node.facts.incarnation));
-            marked.min().unwrap_or(ProtocolVersion::MARKED_MAX)
-        })
-    }
-
-    /// Whether all nodes know [shard leases](crate::shard_lease). Otherwise the leader grants the leases.
-    pub fn has_shard_leases(&self) -> bool {
-        self.version() >= ProtocolVersion::SHARD_LEASES
+    /// Whether a node other than `me` has restarted since an earlier topology.
+    pub fn has_restart_since(&self, before: &Topology, me: Id) -> bool {
+        let mut others = self.nodes.iter().filter(|(id, _)| **id != me);
+        others.any(|(id, node)| before.node(*id).is_some_and(|known| known.facts.incarnation != node.facts.incarnation))
     }
 
     /// The number of nodes that founded the cluster. They have the lowest numbers.

@@ -248,8 +248,9 @@ impl SyncHandshake {
             SyncHandshakeStep::Ping if line.starts_with("-ERR operation not permitted") => self.next_step(),
             // A primary whose disk is full can still send its data.
             SyncHandshakeStep::Ping if line.starts_with("-MISCONF") => self.next_step(),
-            // An older node needs the password.
-            SyncHandshakeStep::Peer if refused => self.next_step(),
+            SyncHandshakeStep::Peer if refused => {
+                return Err(HandshakeError(format!("answered CLUSTER PEER with \"{}\"", &line[1..])));
+            }
             SyncHandshakeStep::Peer => (self.step, self.is_sent) = (SyncHandshakeStep::Port, false),
             SyncHandshakeStep::Ping | SyncHandshakeStep::Auth if refused => {
                 let command = if self.step == SyncHandshakeStep::Ping { "PING" } else { "AUTH" };
@@ -257,7 +258,7 @@ impl SyncHandshake {
                 let error = line[1..].split(", with args").next().unwrap_or_default();
                 return Err(HandshakeError(format!("answered {command} with \"{error}\"")));
             }
-            // An older primary may reject options that it does not know. That is harmless.
+            // Redis and Valkey reject options that they do not know. That is harmless.
             SyncHandshakeStep::Ping | SyncHandshakeStep::Auth | SyncHandshakeStep::Port | SyncHandshakeStep::Ip => {
                 self.next_step()
             }

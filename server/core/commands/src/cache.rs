@@ -26,13 +26,12 @@ use super::*;
 pub use freshness::{fresh_until, stale_at};
 pub use hot_copies::copy_for_node;
 pub use invalidation::{add_tags, remove_invalidated};
-use larder_cluster::version::ProtocolVersion;
 use larder_engine::cache::GuardScan;
 pub use larder_engine::value_view::{ValueView, WholeString};
 pub use larder_operations::guards::is_marker;
 use larder_operations::rules;
 use larder_rules::rule_set::check_prefix;
-use larder_rules::{AbsentMarker, Rule, RuleError, RulePolicy};
+use larder_rules::{Rule, RuleError, RulePolicy};
 use larder_store::TenantUsages;
 pub use purges::{
     continues_discarded, discard_outdated, expire_discarded, miss_rule, restore_counter, yields_to_later_load,
@@ -163,34 +162,6 @@ fn set(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     if cx.engine.cluster.is_on() {
         let old = cx.engine.rules.all().get(prefix).cloned();
         let new = change(old.as_ref().map(|rule| &rule.policy))?;
-        if (new.lease_mget || new.lease_blocking) && !cx.engine.cluster.view().topology.has_shard_leases() {
-            return Err(ErrorReply::text(
-                "ERR a node of the cluster runs an earlier version, which has neither lease-mget nor lease-blocking: upgrade \
-                 it first",
-            ));
-        }
-        // Such a node would ignore the whole rule.
-        let version = engine.cluster.view().topology.version();
-        let has_marker_field = new.absent_value.as_ref().and_then(AbsentMarker::notation).is_some();
-        let is_shorter_on_error = !new.stale_if_error.is_zero() && new.stale_if_error < new.stale_while_revalidate;
-        let fields = [
-            ("compress", !new.compress, ProtocolVersion::STREAM_EPOCHS),
-            ("sites", new.sites.is_some(), ProtocolVersion::STREAM_EPOCHS),
-            ("site-winner", new.site_winner.is_some(), ProtocolVersion::CONFLICT_FIELDS),
-            ("site-locks", new.site_locks.is_some(), ProtocolVersion::CONFLICT_FIELDS),
-            ("site-invalidate-on", new.only_deletions_cross, ProtocolVersion::CONFLICT_FIELDS),
-            ("lease-wait-max", new.lease_wait_max.is_some(), ProtocolVersion::LEASE_CONTRACT),
-            ("shorten-doubtful", !new.shorten_doubtful, ProtocolVersion::LEASE_CONTRACT),
-            ("stale-if-error below stale-while-revalidate", is_shorter_on_error, ProtocolVersion::LEASE_CONTRACT),
-            ("evict", new.evict.is_some(), ProtocolVersion::EVICT_FIELD),
-            ("absent-marker", has_marker_field, ProtocolVersion::LEASE_CONTRACT),
-        ];
-        if let Some((field, ..)) = fields.iter().find(|(_, is_set, since)| *is_set && version < *since) {
-            return Err(ErrorReply::owned(format!(
-                "ERR a node of the cluster runs an earlier version, which lacks the field {field}: upgrade it first"
-            )));
-        }
-        let new = RulePolicy { absent_value: new.absent_value.map(AbsentMarker::for_older_nodes), ..new };
         return cluster::set_rule(cx, prefix, Some(new.line()), |reply, _| reply.ok());
     }
     update_rule(cx, prefix, |old| change(old).map(Some))?;

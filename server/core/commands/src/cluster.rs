@@ -189,8 +189,8 @@ const CLUSTER: Command = Command {
         Command {
             name: "CLEARSLOTS",
             run: slot_import::clear,
-            summary: "Deletes what a failed migration of slots to this node has left behind. Used internally by \
-                cluster nodes.",
+            summary: "Deletes what a failed migration of slots to this node has left behind.",
+            is_internal: true,
             complexity: "O(N) for N keys",
             since: "1.0.0",
             args: &[int("slot").many()],
@@ -258,8 +258,8 @@ const CLUSTER: Command = Command {
         Command {
             name: "AWAIT",
             run: peer::await_data,
-            summary: "Waits until a list or sorted set has data, and removes nothing. Used internally by cluster \
-                nodes.",
+            summary: "Waits until a list or sorted set has data, and removes nothing.",
+            is_internal: true,
             complexity: "O(N) for N keys",
             since: SINCE_LARDER,
             args: &[
@@ -273,8 +273,8 @@ const CLUSTER: Command = Command {
         Command {
             name: "COPY",
             run: cache::copy_for_node,
-            summary: "Returns how many milliseconds a string stays fresh, and its value. Used internally to copy hot \
-                keys.",
+            summary: "Returns how many milliseconds a string stays fresh, and its value.",
+            is_internal: true,
             since: SINCE_LARDER,
             args: &[key("key", KeyAccess::Read), int("reads")],
             flags: Flags::READONLY.union(Flags::FAST),
@@ -283,8 +283,8 @@ const CLUSTER: Command = Command {
         Command {
             name: "MISSED",
             run: cache::count_nil_of_node,
-            summary: "Reports that a client has got nil after waiting for the key's lease. Used internally by cluster \
-                nodes.",
+            summary: "Reports that a client has got nil after waiting for the key's lease.",
+            is_internal: true,
             since: SINCE_LARDER,
             args: &[key("key", KeyAccess::Read), token("again", "AGAIN").optional()],
             flags: Flags::FAST,
@@ -293,8 +293,8 @@ const CLUSTER: Command = Command {
         Command {
             name: "FORWARD",
             run: peer::forward,
-            summary: "Lets a connection forward commands from another node's clients. Used internally by cluster \
-                nodes.",
+            summary: "Lets a connection forward commands from another node's clients.",
+            is_internal: true,
             since: SINCE_LARDER,
             args: &[text("node-id"), text("proof"), text("username").optional()],
             flags: BEFORE_LOGIN.union(Flags::CHANGES_CONNECTION).union(Flags::ALLOW_BUSY).union(Flags::PASSES_LONG_RUN),
@@ -304,7 +304,8 @@ const CLUSTER: Command = Command {
         Command {
             name: "PEER",
             run: peer::log_in,
-            summary: "Logs in a replica of the cluster. Used internally by cluster nodes.",
+            summary: "Logs in a replica of the cluster.",
+            is_internal: true,
             since: SINCE_LARDER,
             args: &[text("node-id"), text("proof")],
             flags: BEFORE_LOGIN.union(Flags::LOADING).union(Flags::CHANGES_CONNECTION),
@@ -314,8 +315,8 @@ const CLUSTER: Command = Command {
         Command {
             name: "POSITION",
             run: peer::position,
-            summary: "Returns the end of the replication stream of a primary that holds its lease. Used internally by \
-                cluster replicas.",
+            summary: "Returns the end of the replication stream of a primary that holds its lease.",
+            is_internal: true,
             since: SINCE_LARDER,
             flags: ASK,
             ..ROW
@@ -332,7 +333,8 @@ const CLUSTER: Command = Command {
         Command {
             name: "IMPORT",
             run: slot_import::import,
-            summary: "Lets a connection migrate slots to this node. Used internally by cluster nodes.",
+            summary: "Lets a connection migrate slots to this node.",
+            is_internal: true,
             since: "1.0.0",
             args: &[text("node-id"), text("proof")],
             flags: BEFORE_LOGIN.union(Flags::CHANGES_CONNECTION),
@@ -361,7 +363,8 @@ const CLUSTER: Command = Command {
         Command {
             name: "MAXREPLY",
             run: peer::limit_replies,
-            summary: "Limits the size of replies to forwarded commands. Used internally by cluster nodes.",
+            summary: "Limits the size of replies to forwarded commands.",
+            is_internal: true,
             since: SINCE_LARDER,
             args: &[int("bytes")],
             flags: BEFORE_LOGIN.union(Flags::CHANGES_CONNECTION),
@@ -427,7 +430,8 @@ const CLUSTER: Command = Command {
         Command {
             name: "REJOIN",
             run: peer::rejoin,
-            summary: "Gives the next forwarded read the loads that it has waited for. Used internally by cluster nodes.",
+            summary: "Gives the next forwarded read the loads that it has waited for.",
+            is_internal: true,
             args: &[int("ticket")],
             since: SINCE_LARDER,
             flags: BEFORE_LOGIN.union(Flags::CHANGES_CONNECTION).union(Flags::KEEPS_CACHING).union(Flags::SKIP_MONITOR),
@@ -436,7 +440,8 @@ const CLUSTER: Command = Command {
         Command {
             name: "RESEND",
             run: peer::resend,
-            summary: "Confirms that the next forwarded commands may still run. Used internally by cluster nodes.",
+            summary: "Confirms that the next forwarded commands may still run.",
+            is_internal: true,
             since: SINCE_LARDER,
             flags: BEFORE_LOGIN.union(Flags::CHANGES_CONNECTION),
             ..ROW

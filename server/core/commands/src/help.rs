@@ -33,7 +33,7 @@ fn lines(container: &CommandInfo) -> Vec<String> {
         lines.push("(no subcommand)".into());
         lines.push(format!("    {}", container.row.summary));
     }
-    for sub in &container.subcommands {
+    for sub in container.documented_subcommands() {
         let usage = notation::usage(sub);
         lines.push(usage[name.len() + 1..].into());
         lines.push(format!("    {}", sub.row.summary));

@@ -213,19 +213,8 @@ fn publish_in_stream(cx: &Ctx<'_>, kind: ChannelKind, channel: &[u8], message: &
 /// Each node gets the message by itself, so that a replica's subscribers do not depend on its primary.
 fn send_to_all_nodes(cx: &mut Ctx<'_>, channel: &[u8], message: &[u8]) -> usize {
     let (engine, view) = (cx.engine, cx.engine.cluster.view());
-    if engine.cluster.has_direct_messages() {
-        cx.session.send_message(engine, view.other_nodes(), &[b"CLUSTER", b"DELIVER", channel, message]);
-        return deliver_here(engine, ChannelKind::Regular, channel, message);
-    }
-    // Nodes up to `3ac0d07` pass every message on to their replicas.
-    let primaries = view.topology.shards().values().map(|shard| shard.primary);
-    let alone = view.topology.nodes().iter().filter(|(_, node)| node.shard.is_none()).map(|(id, _)| *id);
-    cx.session.send_message(engine, primaries.chain(alone), &[b"PUBLISH", channel, message]);
-    if engine.store.is_replica() {
-        count_receivers(engine, ChannelKind::Regular, channel)
-    } else {
-        publish_in_stream(cx, ChannelKind::Regular, channel, message)
-    }
+    cx.session.send_message(engine, view.other_nodes(), &[b"CLUSTER", b"DELIVER", channel, message]);
+    deliver_here(engine, ChannelKind::Regular, channel, message)
 }
 
 /// Sends a message to the members of its channel's shard. That may be another shard in a script or a transaction.
@@ -236,12 +225,8 @@ fn send_to_shard(cx: &mut Ctx<'_>, channel: &[u8], message: &[u8]) -> usize {
     if shard.primary == view.me {
         return publish_in_stream(cx, ChannelKind::Shard, channel, message);
     }
-    if engine.cluster.has_direct_messages() {
-        cx.session.send_message(engine, shard.members(), &[b"CLUSTER", b"DELIVER", channel, message, b"SHARD"]);
-        publish(engine, ChannelKind::Shard, MessageSource::Repeated, channel, message);
-    } else {
-        cx.session.send_message(engine, [shard.primary].into_iter(), &[b"SPUBLISH", channel, message]);
-    }
+    cx.session.send_message(engine, shard.members(), &[b"CLUSTER", b"DELIVER", channel, message, b"SHARD"]);
+    publish(engine, ChannelKind::Shard, MessageSource::Repeated, channel, message);
     count_receivers(engine, ChannelKind::Shard, channel)
 }
 

@@ -119,6 +119,11 @@ impl CommandInfo {
         self.subcommands.iter().find(|sub| sub.row.name.as_bytes().eq_ignore_ascii_case(word))
     }
 
+    /// The subcommands that are meant for clients.
+    pub fn documented_subcommands(&self) -> impl Iterator<Item = &CommandInfo> {
+        self.subcommands.iter().filter(|sub| !sub.row.is_internal)
+    }
+
     /// Whether the command takes the name and the arguments of a query in place of a key.
     pub fn is_named_query(&self) -> bool {
         self.row.group == CommandGroup::Cache && self.row.flags.contains(Flags::READS_THROUGH)

@@ -1,7 +1,7 @@
 //! Which databases a node has.
 //!
 //! Clients may use as many as the setting `databases` says. Files, primaries and other nodes may also use the rest of the
-//! usual 16, since nodes of earlier versions have these whatever their setting is.
+//! usual 16, since stored data may have keys in these whatever the setting was.
 
 use crate::command_info::CommandInfo;
 use larder_config::LiveSettings;

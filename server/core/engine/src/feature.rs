@@ -76,7 +76,7 @@ pub enum NodeEvent<'a> {
 /// A place for the records in which a feature's state travels with the keys.
 ///
 /// In a stream, a record is the argument of a `REPLCONF CAPA`. In a snapshot, it is an auxiliary field, whose name is the
-/// record's start up to a colon. Other servers and earlier versions pass over both.
+/// record's start up to a colon. Other servers pass over both.
 #[derive(Clone, Copy)]
 pub enum RecordPlace<'a> {
     /// The thread holds the barrier.

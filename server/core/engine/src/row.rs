@@ -47,6 +47,8 @@ pub struct Command {
     pub optional_subcommand: bool,
     /// Whether extra arguments are ignored, as by `QUIT`.
     pub ignores_extra_args: bool,
+    /// Whether only the nodes of a cluster send it. The manual, `HELP` and `COMMAND DOCS` leave it out.
+    pub is_internal: bool,
     pub deprecated: Option<Deprecated>,
     /// The nodes that run the command in a cluster, if its tips do not say so.
     pub fan_out: Option<FanOut>,
@@ -97,6 +99,7 @@ pub const COMMAND: Command = Command {
     spec_flags: KeySpecFlags::Default,
     optional_subcommand: false,
     ignores_extra_args: false,
+    is_internal: false,
     deprecated: None,
     fan_out: None,
     reach: None,

@@ -201,7 +201,7 @@ impl TopReport {
         let fields = fields_of(reply)?;
         let mut totals = NodeTotals::default();
         for (name, value) in NodeTotals::NAMES.into_iter().zip(totals.values_mut()) {
-            *value = counter(&fields, name)?;
+            *value = number(&fields, name)?;
         }
         let (view, rows) =
             TopView::ALL.into_iter().find_map(|view| Some((view, fields.get(view.name().as_bytes())?)))?;
@@ -269,7 +269,7 @@ impl PrefixRow {
         let fields = fields_of(reply)?;
         let mut values = [0; KeyStats::NAMES.len()];
         for (name, value) in KeyStats::NAMES.into_iter().zip(&mut values) {
-            *value = counter(&fields, name)?;
+            *value = number(&fields, name)?;
         }
         let prefix = fields.get(&b"prefix"[..])?.as_bytes()?.into();
         Some(PrefixRow { prefix, stats: KeyStats::from_values(values) })
@@ -321,11 +321,6 @@ fn fields_of(reply: &resp::Reply) -> Option<HashMap<&[u8], &resp::Reply>> {
 
 fn number(fields: &HashMap<&[u8], &resp::Reply>, name: &str) -> Option<u64> {
     u64::try_from(fields.get(name.as_bytes())?.as_int()?).ok()
-}
-
-/// Like [`number`], but 0 for a counter that earlier versions lack.
-fn counter(fields: &HashMap<&[u8], &resp::Reply>, name: &str) -> Option<u64> {
-    number(fields, name).or((name == "compression_saved").then_some(0))
 }
 
 #[cfg(test)]

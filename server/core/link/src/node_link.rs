@@ -16,8 +16,8 @@ const KEPT_BYTES_MAX: usize = 256 << 10;
 pub struct NodeLink {
     pub writer: RequestWriter,
     pub reader: ReplyReader,
-    /// For each unanswered request of the login, whether it must succeed.
-    login: Vec<bool>,
+    /// The number of unanswered requests of the login.
+    logins_pending: usize,
 }
 
 impl NodeLink {
@@ -26,30 +26,20 @@ impl NodeLink {
         let (stream, write_half) = tokio::io::split(stream);
         let buffer = Vec::with_capacity(READ_BYTES);
         let reader = ReplyReader { stream, decoder: Decoder::new(limits), buffer, silence_max };
-        NodeLink { writer: RequestWriter { stream: write_half, out: Vec::new() }, reader, login: Vec::new() }
+        NodeLink { writer: RequestWriter { stream: write_half, out: Vec::new() }, reader, logins_pending: 0 }
     }
 
     /// Queues a request of the login.
     pub fn push_login(&mut self, words: &[impl AsRef<[u8]>]) {
         self.writer.push(words);
-        self.login.push(true);
-    }
-
-    /// Queues a request of the login that the node may reject.
-    pub fn push_optional_login(&mut self, words: &[impl AsRef<[u8]>]) {
-        self.writer.push(words);
-        self.login.push(false);
+        self.logins_pending += 1;
     }
 
     /// Sends what is queued, and reads the outstanding replies to the login, up to the first failure.
     pub async fn log_in(&mut self) -> Result<(), LinkError> {
         self.writer.flush().await?;
-        for is_required in std::mem::take(&mut self.login) {
-            match self.reader.read().await {
-                Err(LinkError::Rejected(_)) if !is_required => {}
-                Err(error) => return Err(error),
-                Ok(_) => {}
-            }
+        for _ in 0..std::mem::take(&mut self.logins_pending) {
+            self.reader.read().await?;
         }
         Ok(())
     }

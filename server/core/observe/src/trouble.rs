@@ -15,7 +15,7 @@ impl Trouble {
     }
 }
 
-/// The trouble that a reply of `INFO origins` shows. The node may be of an older version, which lacks some fields.
+/// The trouble that a reply of `INFO origins` shows.
 pub fn origin_trouble(info: &str) -> Vec<Trouble> {
     let mut found = Vec::new();
     for (field, value) in info.lines().filter_map(|line| line.rsplit_once(':')) {

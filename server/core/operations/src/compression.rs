@@ -5,7 +5,6 @@
 //! copy values out and to put one back, and never the barrier. Writers that outrun it continue its search themselves:
 //! see [`crate::room`].
 
-use larder_cluster::version::ProtocolVersion;
 use larder_compress::{Backoff, FloodDetector, GroupPath, Rejection, Traffic};
 use larder_engine::Engine;
 use larder_engine::compression::{CompressionSearch, CompressionWork};
@@ -45,16 +44,7 @@ const FLOOD_SAVING_MIN: u64 = 512;
 
 /// Whether values should be compressed now.
 fn is_wanted(engine: &Engine) -> bool {
-    engine.store.memory_pressure() >= PRESSURE_MIN && engine.settings.compress_values() && !has_outdated_peer(engine)
-}
-
-/// Whether a node that cannot compress might get this node's data as a replica or by a slot move, and outgrow its own limit.
-/// Compression is as new as stream epochs. Data that the node loads or replicates has to fit in any case.
-fn has_outdated_peer(engine: &Engine) -> bool {
-    let serves_own_data = !engine.store.is_replica() && !engine.loading.is_on();
-    serves_own_data
-        && engine.cluster.is_on()
-        && engine.cluster.view().topology.version() < ProtocolVersion::STREAM_EPOCHS
+    engine.store.memory_pressure() >= PRESSURE_MIN && engine.settings.compress_values()
 }
 
 /// Wakes the thread if it has work. Called at every tick. Once a second, it may also free dictionaries.

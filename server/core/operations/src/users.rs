@@ -94,13 +94,6 @@ pub fn load(engine: &Engine) -> Result<(), UserSetupError> {
     Ok(())
 }
 
-/// The password that nodes of older versions need before the proof of another node. `None` if there is none, or if it is
-/// not that of the user `default`.
-pub fn password_for_nodes(engine: &Engine) -> Option<String> {
-    let (password, default) = (engine.settings.requirepass(), engine.users.default_user());
-    (!password.is_empty() && !default.needs_no_password && default.accepts(password.as_bytes())).then_some(password)
-}
-
 /// The `aclfile`, if there is one.
 pub fn file_path(engine: &Engine) -> Option<&Path> {
     engine.users.file.get().map(|path| &**path)

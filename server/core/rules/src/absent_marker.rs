@@ -117,12 +117,6 @@ impl AbsentMarker {
         AbsentMarker(form.ok_or_else(|| RuleValueError::AbsentMarker(text.to_owned()))?).checked()
     }
 
-    /// The same marker in a notation that nodes without the name `spring` understand. Parsing restores the name.
-    #[must_use]
-    pub fn for_older_nodes(self) -> AbsentMarker {
-        if self.0 == MarkerForm::Named(&SPRING) { AbsentMarker(MarkerForm::Binary(SPRING.answer.into())) } else { self }
-    }
-
     fn checked(self) -> Result<AbsentMarker, RuleValueError> {
         match self.bytes().len() {
             0 => Err(RuleValueError::AbsentValueEmpty),

@@ -120,7 +120,7 @@ impl Group<'_> {
     pub fn stampede(&self) -> Option<Finding> {
         let counts = &self.counts;
         let usual_ms = counts.load_ms()?;
-        // Slow loads have more duplicates than others. Nodes of earlier versions do not measure them.
+        // Slow loads have more duplicates than others.
         let load_ms = Some(counts.wasted_ms / counts.duplicates.max(1)).filter(|ms| *ms > 0).unwrap_or(usual_ms);
         let policy = self.rule.and_then(|(_, rule)| rule.policy()).unwrap_or_default();
         let released = counts.duplicates.min(counts.duplicated_loads * (loaders_of_first_load(load_ms) - 1));

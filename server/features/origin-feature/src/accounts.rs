@@ -3,7 +3,7 @@
 //! An account has the origin's ledger and its pending reloads. A change counts as applied once both are done with it.
 //!
 //! A record travels as `REPLCONF CAPA "larder-applied ORIGIN SENDER CHECKPOINT..."`. Every server accepts a capability that it
-//! does not know, so earlier versions, Redis and their append-only files pass over it without an error.
+//! does not know, so Redis and their append-only files pass over it without an error.
 
 use crate::ledger::ChangeLedger;
 use crate::reload_queue::ReloadQueue;
@@ -41,7 +41,7 @@ pub struct OriginAccount {
     pub mark: Option<SavedMark>,
     /// Whether the feed goes on at the mark from a snapshot.
     pub is_resumed: bool,
-    /// The nodes that have sent a record with their slots. Earlier versions send none.
+    /// The nodes that have sent a record with their slots. A node without this origin sends none.
     senders: HashSet<String>,
     /// The changes of these keys stay out of records.
     pub reloads: ReloadQueue,

@@ -296,21 +296,15 @@ impl OriginFeed<'_> {
 
     /// Takes the batches of another node until that fails.
     async fn follow(&self, links: &mut NodeLinks<'_>, reader: Id) -> CallError {
-        let mut is_earlier_version = false;
         loop {
             let position = self.newest.get().map_or([0, -1], |head| [head.session as i64, head.number as i64]);
-            let reply = if is_earlier_version {
-                links.call(reader, "FEED", &position).await
-            } else {
-                links.call(reader, "CHANGES", &[&position[..], &numbers_of_place(self.capture.place())].concat()).await
-            };
+            let arguments = [&position[..], &numbers_of_place(self.capture.place())].concat();
+            let reply = links.call(reader, "CHANGES", &arguments).await;
             let batches = reply.and_then(|reply| {
                 decode_batches(reply.as_bytes().ok_or(CallError::UnexpectedReply)?).map_err(CallError::Undecodable)
             });
             match batches {
                 Ok(batches) => self.receive(batches),
-                // One that has stopped reading rejects the other request, too.
-                Err(CallError::Rejected(_)) if !is_earlier_version => is_earlier_version = true,
                 Err(error) => return error,
             }
         }

@@ -20,7 +20,7 @@ use larder_commands::prelude::*;
 use larder_commands::string;
 use larder_engine::cluster::{AccessNeeded, CachedView};
 use larder_engine::peer_reply::LOADING_FROM_ORIGIN;
-use larder_engine::session::{JoinedLoads, SessionKind};
+use larder_engine::session::JoinedLoads;
 use larder_operations::recording::Replicate;
 use larder_operations::soft_expiry;
 use larder_origin::{FailureKind, LoadError, LoadRequest, Loaded, Source, Value};
@@ -352,9 +352,8 @@ fn wait_or_fail(cx: &mut Ctx<'_>, reason: NoAnswer) -> Outcome {
             load.readers.expect_poll();
             // No other node or process issues the same ticket, and it fits an integer argument.
             let ticket = ProcessHasher.hash_one(cx.engine.recent_invalidations.next_token()) >> 1;
-            let returns_tickets = matches!(cx.session.kind, SessionKind::Forwarder(clients) if clients.returns_tickets);
             let polled = cx.session.polled_reads.get_or_insert_default();
-            polled.suspend(ticket, returns_tickets, cx.engine.clock.steady_ms());
+            polled.suspend(ticket, cx.engine.clock.steady_ms());
             Err(ErrorReply::owned(format!("{LOADING_FROM_ORIGIN} ({ticket})")))
         }
         NoAnswer::Pending(..) if !cx.session.is_of_client() => Err(ErrorReply::text(LOADING_FROM_ORIGIN)),

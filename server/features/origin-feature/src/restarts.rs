@@ -5,7 +5,7 @@
 
 use crate::HasOrigins;
 use crate::changes;
-use crate::feed::encoding::{FeedVersion, decode_batches, encode_batches};
+use crate::feed::encoding::{decode_batches, encode_batches};
 use larder_engine::Engine;
 use larder_origin::{FeedBatch, FeedMark, LogSpan, Origin};
 use std::sync::Arc;
@@ -46,7 +46,7 @@ pub fn export(engine: &Engine, emit: &mut dyn FnMut(&[u8])) {
             let span = Some(LogSpan { since: None, until: saved.mark.place });
             let batch = FeedBatch { span, report: Some(saved.mark.report.as_ref().clone()), ..FeedBatch::default() };
             let head = format!("{RECORD_START}{origin} {} {} ", saved.digest, saved.unix_ms);
-            Some([head.into_bytes(), encode_batches(&[Arc::new(batch)], FeedVersion::Present)].concat())
+            Some([head.into_bytes(), encode_batches(&[Arc::new(batch)])].concat())
         });
         record.iter().for_each(|record| emit(record));
     }

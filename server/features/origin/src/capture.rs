@@ -16,7 +16,7 @@ use ring::BatchRing;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
-pub(crate) use target::{CaptureDefinition, Target, TargetKeys, tag_of_whole_rule};
+pub(crate) use target::{CaptureDefinition, Target, TargetKeys};
 use tokio::sync::Notify;
 
 /// What a node knows about the feed of an origin.

@@ -1,6 +1,5 @@
 //! The feed of an origin with `capture`: what the one node that reads the database's log tells all nodes.
 
-use crate::capture::tag_of_whole_rule;
 use crate::host::Change;
 use larder_base::key_shape::Hole;
 use larder_capture::ReadSetQuery;
@@ -42,12 +41,10 @@ pub struct FeedBatch {
     pub definition: u64,
     /// Each with its database. All are applied before the next batch.
     pub changes: Vec<(usize, Change)>,
-    /// `None` while the log is not followed, and from a reader of an earlier version.
+    /// `None` while the log is not followed.
     pub span: Option<LogSpan>,
     /// Whether the reader knows that it will never have some changes.
     pub has_lost_changes: bool,
-    /// Whether its report changes the [version](DependentReport::version) of a rule or mapping.
-    pub has_new_versions: bool,
     /// The last request for a sync that this batch and the earlier ones answer. See `Capture::request_sync`.
     pub synced: u64,
     /// How far the batch was behind the database when it was sent, in milliseconds.
@@ -56,24 +53,6 @@ pub struct FeedBatch {
     pub problem: Option<String>,
     /// `None` if it is the same as in the previous batch. It is repeated about once a second.
     pub report: Option<CaptureReport>,
-}
-
-impl FeedBatch {
-    /// The batch between this node and one that has neither spans nor versions, and other tags for the parts of keys.
-    pub fn for_other_version(&self) -> FeedBatch {
-        let mut batch = self.clone();
-        for (_, change) in &mut batch.changes {
-            *change = change.split().0.clone();
-            if let Change::InvalidateTag(tag) | Change::ReloadTag(tag) = change {
-                tag.truncate(tag_of_whole_rule(tag).len());
-            }
-        }
-        if self.has_new_versions {
-            batch.problem.get_or_insert_with(|| "the schema has changed".to_owned());
-        }
-        batch.has_lost_changes = batch.problem.is_some();
-        batch
-    }
 }
 
 /// What the reader knows and people want to see on every node.

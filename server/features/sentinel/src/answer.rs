@@ -122,7 +122,7 @@ impl ClusterState<'_> {
         if let Some(primary) = primaries.find(|primary| primary.ports.forward.is_open()) {
             return Ok(primary);
         }
-        // The primaries run an earlier version, or lack the port. Any other node forwards to them.
+        // The primaries lack the port. Any other node forwards to them.
         self.instances().find(Instance::takes_clients).ok_or(NoAnswer::NoForwardPort)
     }
 

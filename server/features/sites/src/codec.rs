@@ -184,7 +184,7 @@ impl<'a, A: Wire<'a>, B: Wire<'a>> Wire<'a> for (A, B) {
     }
 }
 
-/// The last field of a message, which earlier versions neither send nor read.
+/// The last field of a record, which stored files may lack.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tail<T>(pub Option<T>);
 

@@ -1,6 +1,6 @@
 //! What nodes of different sites send each other.
 
-use crate::codec::{Tail, wire_enum, wire_struct};
+use crate::codec::{wire_enum, wire_struct};
 use crate::metadata::{GroupTombstone, Metadata, Tombstone};
 use larder_base::stamp::{Stamp, Version};
 use std::ops::Range;
@@ -8,7 +8,7 @@ use std::ops::Range;
 /// The version of these messages.
 pub const PROTOCOL: u8 = 1;
 
-/// How many kinds of [`Change`] this version knows. `3ac0d07` does not tell, and lacks the last one and [`Metadata::Shrink`].
+/// How many kinds of [`Change`] this version knows.
 pub const CHANGES_KNOWN: u8 = 15;
 
 /// A key of a database.
@@ -260,7 +260,7 @@ pub struct Greeting {
     /// The other nodes of its site.
     pub addresses: Vec<(String, u16)>,
     pub history: SiteHistory,
-    pub changes_known: Tail<u8>,
+    pub changes_known: u8,
 }
 wire_struct!(Greeting {
     names,

@@ -3,7 +3,7 @@
 //! Lock order: the sweep, a key, tombstones or groups, and then any one other lock of [`Site`].
 
 use crate::clock::{Clock, SharedStamp};
-use crate::codec::{Tail, Wire, wire_enum};
+use crate::codec::{Wire, wire_enum};
 use crate::groups::GroupTombstones;
 use crate::horizons::{Horizon, Horizons};
 use crate::keyspace::Keyspace;
@@ -223,7 +223,7 @@ impl Site {
                 members: self.horizons.members.load(Relaxed),
                 has_caught_up: self.has_caught_up(),
             },
-            changes_known: Tail(Some(CHANGES_KNOWN)),
+            changes_known: CHANGES_KNOWN,
             ..Greeting::default()
         }
     }

@@ -138,7 +138,7 @@ impl Bus {
         if let Some(node) = predecessor
             && recorded.is_some_and(|recorded| *recorded != request.users)
         {
-            let users_digest = Some(topology.users_digest());
+            let users_digest = topology.users_digest();
             let change =
                 TopologyChange::ConfigureUsers { node, configured: request.users.clone(), edits, users_digest };
             return JoinVerdict::Defer(vec![change]);

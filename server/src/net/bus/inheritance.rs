@@ -1,8 +1,8 @@
 //! Passes the cluster's [policies](larder_config::policies) to a node that joins.
 //!
 //! The member that gets the request to join sends its policies ahead of the outcome. The new node saves and applies them
-//! before it becomes a member, so they hold for its first lease and its first key. They stay out of the Raft log, which
-//! nodes of earlier versions must be able to read.
+//! before it becomes a member, so they hold for its first lease and its first key. They stay out of the Raft log, since
+//! each member may have its own.
 
 use super::{Bus, BusError};
 use larder_base::files;

@@ -94,11 +94,6 @@ impl LeaseKeeper {
         self.state.lock().leases.as_ref().map(|leases| leases.primary_contact(now)).unwrap_or_default()
     }
 
-    /// See [`ShardLeases::others_rested_at`].
-    pub fn others_rested_at(&self) -> Duration {
-        self.state.lock().leases.as_ref().map(ShardLeases::others_rested_at).unwrap_or_default()
-    }
-
     /// The shards that this node has promised nothing for long, if it is a voter.
     pub fn quiet_shards(&self) -> Option<QuietShards> {
         let now = self.engine.cluster.now();

@@ -92,6 +92,8 @@ pub enum LinkCloseReason {
     Refused,
     /// The peer has accepted the connection but does not answer, so its process exists and hangs.
     Silent,
+    /// The peer has another protocol version. The text is always logged.
+    OtherVersion(String),
     /// An error that is always logged.
     Failed(String),
 }
@@ -188,7 +190,7 @@ async fn run(mut setup: LinkSetup, mut stream: Transport) {
     engine.cluster.bus.links.lock().insert(link, open);
     let why = tokio::select! {
         why = receive_messages(&mut read, verified.reader, &setup, peer.node) => why.map_or(LinkCloseReason::Closed, LinkCloseReason::Failed),
-        () = send_messages(&mut write, verified.writer, queue, peer, &engine.cluster.bus.messages_sent) => LinkCloseReason::Closed,
+        () = send_messages(&mut write, verified.writer, queue, &engine.cluster.bus.messages_sent) => LinkCloseReason::Closed,
     };
     engine.cluster.bus.links.lock().remove(&link);
     setup.keeper.link_closed(link, peer.node);
@@ -230,10 +232,17 @@ async fn handshake(setup: &LinkSetup, stream: &mut Transport) -> Result<Verified
             Err(refusal) => {
                 // This tells the peer why it is rejected.
                 let _ = stream.write_all(&out).await;
-                let peer = stream.peer_addr().map_or("a node".to_owned(), |address| address.to_string());
+                // The port of a caller differs each time, which would repeat the warning.
+                let peer = match (stream.peer_addr(), direction) {
+                    (Some(address), LinkDirection::Incoming) => address.ip().to_string(),
+                    (Some(address), _) => address.to_string(),
+                    (None, _) => "a node".to_owned(),
+                };
+                let text = format!("rejected the connection with {peer}: {refusal}");
                 return Err(match refusal {
+                    PeerRejection::Version { .. } => LinkCloseReason::OtherVersion(text),
                     PeerRejection::Itself => LinkCloseReason::Unreachable(refusal.to_string()),
-                    _ => LinkCloseReason::Failed(format!("rejected the connection with {peer}: {refusal}")),
+                    _ => LinkCloseReason::Failed(text),
                 });
             }
         }
@@ -275,15 +284,14 @@ async fn send_messages(
     write: &mut WriteHalf<Transport>,
     mut frames: FrameWriter,
     mut queue: Receiver<Message>,
-    to: PeerIdentity,
     sent: &AtomicU64,
 ) {
     let mut out = Vec::new();
     while let Some(message) = queue.recv().await {
         let mut next = Some(message);
         while let Some(message) = next {
-            let message = message.readable_by(to.version);
-            if let Some(bytes) = message.as_ref().map(encode).filter(|bytes| bytes.len() <= FRAME_BYTES_MAX) {
+            let bytes = encode(&message);
+            if bytes.len() <= FRAME_BYTES_MAX {
                 frames.push(&mut out, &bytes);
                 sent.fetch_add(1, Relaxed);
             }

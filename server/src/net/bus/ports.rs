@@ -4,7 +4,6 @@ use super::Bus;
 use larder_cluster::announced_ports::{AnnouncedPorts, PortPair};
 use larder_cluster::bus::{Message, PeerIdentity};
 use larder_cluster::id::Id;
-use larder_cluster::version::ProtocolVersion;
 use larder_engine::Engine;
 use larder_engine::feature::{HEARTBEAT_INTERVAL, NodeEvent};
 use std::sync::Arc;
@@ -51,12 +50,7 @@ impl Bus {
             return;
         }
         for id in self.nodes_to_ask(ports) {
-            match self.links_by_node.get(&id).and_then(|link| self.links.get(link)).map(|link| link.peer) {
-                Some(peer) if peer.version < ProtocolVersion::ANNOUNCED_PORTS => {
-                    self.engine.cluster.ports.lock().insert(id, peer.incarnation, AnnouncedPorts::default());
-                }
-                _ => self.send(id, Message::Ports { ports, is_request: true }),
-            }
+            self.send(id, Message::Ports { ports, is_request: true });
         }
         self.engine.announce(NodeEvent::PeersUpdated);
     }

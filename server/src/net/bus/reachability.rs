@@ -72,7 +72,9 @@ impl Bus {
             LinkCloseReason::Closed => return,
             LinkCloseReason::Refused => "nothing is listening there",
             LinkCloseReason::Silent => "accepts connections but does not answer",
-            LinkCloseReason::Unreachable(why) | LinkCloseReason::Failed(why) => why,
+            LinkCloseReason::Unreachable(why) | LinkCloseReason::Failed(why) | LinkCloseReason::OtherVersion(why) => {
+                why
+            }
         };
         if let Some(dial) = self.dials.get_mut(&target) {
             dial.failure = Some(why.to_owned());
@@ -124,12 +126,8 @@ impl Bus {
             let others =
                 voters.iter().filter_map(|voter| topology.node_by_number(voter.0)).map(|(id, _)| DialTarget::Node(id));
             let others: Vec<DialTarget> = others.collect();
-            let effect = match topology.has_shard_leases() {
-                true => "cannot fail over or change its topology",
-                false => "serves no slots",
-            };
             tracing::warn!(
-                "the cluster has no leader and {effect} until a majority of its {} voters is reachable. If they are \
+                "the cluster has no leader and cannot fail over or change its topology until a majority of its {} voters is reachable. If they are \
                  lost for good, run `larder cluster recover`{}",
                 voters.len(),
                 self.unreachable_peers(&others)
@@ -189,7 +187,6 @@ impl Bus {
         let voters = voters.iter().filter_map(|voter| topology.node_by_number(voter.0)).map(|(id, _)| id).collect();
         self.engine.cluster.set_control_status(ControlStatus { leadership, voters });
         self.engine.cluster.set_peers(status);
-        self.engine.cluster.set_running_version(control.health().version);
     }
 
     /// Whether an attempt to dial a node has ended. It may have failed, or reached another node at that address.

@@ -43,7 +43,7 @@ impl Founder {
     /// Completes a handshake with node 2, a member of the same cluster. Returns the other end of the link's outbox.
     fn connect(&mut self, setup: &LinkSetup) -> Receiver<Message> {
         let cluster = self.bus.identity.membership.map(|(cluster, _)| cluster);
-        let peer = PeerIdentity { cluster, node: id(2), number: 2, incarnation: 1, version: ProtocolVersion::CURRENT };
+        let peer = PeerIdentity { cluster, node: id(2), number: 2, incarnation: 1 };
         let (outbox, queue) = channel(64);
         self.bus.link_connected(setup.link, setup.direction, peer, outbox);
         queue

@@ -10,7 +10,7 @@ use larder_engine::peer_reply::{
 };
 use larder_engine::relays::ping_request;
 use larder_link::{Dialer, LinkError, NodeLink, within};
-use larder_operations::{relaying, users};
+use larder_operations::relaying;
 use larder_replication::command_encoding::push_select;
 use larder_store::DATABASES_USUAL;
 use larder_wire::resp::{Limits, Malformed, Scan};
@@ -182,17 +182,11 @@ impl RequestPipeline {
         let proof = engine.cluster.proof(ProofPurpose::Forward, connection.to, facts.incarnation);
         let proof = proof.ok_or(PeerConnectionError::NoProof)?;
         let me = view.me.to_string();
-        if let Some(password) = users::password_for_nodes(engine) {
-            // Only earlier versions need it. While the password changes, the nodes have different ones.
-            link.push_optional_login(&["AUTH", &password]);
-        }
         link.push_login(&["CLUSTER", "FORWARD", &me, &proof]);
         if !connection.is_dedicated {
-            // Nodes up to `3ac0d07` do not know it.
-            link.push_optional_login(&RESEND);
+            link.push_login(&RESEND);
         }
         if connection.options.relay.is_some() {
-            // Nodes up to `3ac0d07` refuse it, and would relay nothing.
             link.push_login(&["CLUSTER", "RELAY"]);
         }
         if connection.options.protocol == 3 {
@@ -209,8 +203,7 @@ impl RequestPipeline {
             link.push_login(&[&b"CLUSTER"[..], b"FORWARD", me.as_bytes(), proof.as_bytes(), user]);
         }
         if connection.options.reply_bytes_max > 0 {
-            // Nodes up to `1c803b1` do not know it.
-            link.push_optional_login(&["CLUSTER", "MAXREPLY", &connection.options.reply_bytes_max.to_string()]);
+            link.push_login(&["CLUSTER", "MAXREPLY", &connection.options.reply_bytes_max.to_string()]);
         }
         link.log_in().await?;
         Ok(link)

@@ -90,14 +90,10 @@ pub fn merge(engine: &Engine, view: &ClusterView, other: &mut TargetConnection) 
         return Ok(());
     }
     let (record, dump) = other.function_dump()?;
-    let stamps = record.as_deref().and_then(Stamps::from_record);
-    let has_stamps = stamps.is_some();
-    let theirs = read_stamped(&dump, stamps.unwrap_or_default()).map_err(|_| MoveError::InvalidLibraries)?;
+    let stamps = Stamps::from_record(&record).ok_or(MoveError::InvalidLibraries)?;
+    let theirs = read_stamped(&dump, stamps).map_err(|_| MoveError::InvalidLibraries)?;
     let own = engine.functions.stamped();
-    if !has_stamps {
-        // An earlier version cannot merge. It gets what it lacks.
-        other.share_functions(own.codes.values().map(|code| &**code))?;
-    } else if !own.later_than(&theirs).is_empty() {
+    if !own.later_than(&theirs).is_empty() {
         send_libraries(other, &own)?;
     }
     if !theirs.later_than(&own).is_empty() {

@@ -117,7 +117,7 @@ impl OutgoingMove<'_> {
         if copy.labels.flags != 0 {
             self.connection.send(&[b"MEMCACHED.FLAGS", name, copy.labels.flags.to_string().as_bytes()])?;
         }
-        if let Some(written_ms) = copy.written_ms.filter(|_| self.sends_write_times) {
+        if let Some(written_ms) = copy.written_ms {
             let written_ms = written_ms.to_string();
             let version = copy.version.map(|version| version.text());
             let mut words: Vec<&[u8]> = vec![b"CACHE.WRITTEN", name, written_ms.as_bytes()];
@@ -130,7 +130,6 @@ impl OutgoingMove<'_> {
     /// Sends keys of which some are large, then the writes to them in the meantime, and their expiries last.
     fn send_large(&mut self, keys: &[DbKey], copies: &[KeyCopy]) -> Result<(), MoveError> {
         self.deferred.keys.extend(keys.iter().cloned());
-        let mut complete: Vec<(&DbKey, &SharedValue)> = Vec::new();
         for (key, copy) in keys.iter().zip(copies) {
             let Some(value) = large_value(copy) else {
                 self.send_whole(key, copy, None)?;
@@ -138,10 +137,7 @@ impl OutgoingMove<'_> {
             };
             let mut unconfirmed = 0;
             match value.send_pieces(&key.name, &mut |piece| self.send_piece(key, piece, &mut unconfirmed)) {
-                Ok(()) => {
-                    self.send_metadata(key, copy)?;
-                    complete.push((key, value));
-                }
+                Ok(()) => self.send_metadata(key, copy)?,
                 Err(Interruption::Evicted) => {
                     tracing::warn!(shard = %self.target, "this shard has evicted a large key while receiving it");
                     self.connection.send(&[b"DEL", &key.name])?;
@@ -153,7 +149,7 @@ impl OutgoingMove<'_> {
                 Err(Interruption::Failed(error)) => return Err(error),
             }
         }
-        Ok(self.send_deferred(&complete)?)
+        Ok(self.send_deferred()?)
     }
 
     /// Sends a piece. `unconfirmed` counts the bytes since the last confirmation.
@@ -181,20 +177,10 @@ impl OutgoingMove<'_> {
         if self.tracker.is_waiting(key) { Err(Interruption::Outdated) } else { Ok(()) }
     }
 
-    /// Sends the writes that have waited for these values, and the expiries of their keys.
-    fn send_deferred(&mut self, values: &[(&DbKey, &SharedValue)]) -> Result<(), TargetError> {
-        let mut deferred = std::mem::take(&mut self.deferred);
-        let replaced = deferred.drop_replaced_field_expiries();
+    /// Sends the writes that have waited for large values, and the expiries of their keys.
+    fn send_deferred(&mut self) -> Result<(), TargetError> {
+        let deferred = std::mem::take(&mut self.deferred);
         let connection = &mut self.connection;
-        for &(key, value) in values {
-            // The target may have deleted these fields because of their old expiry.
-            let Some(fields) = replaced.get(key) else { continue };
-            connection.select(key.db)?;
-            value.resend_fields(&key.name, fields, &mut |piece| match piece {
-                Piece::Write(words) => connection.send(words),
-                Piece::CheckLength { .. } => Ok(()),
-            })?;
-        }
         for write in deferred.writes {
             connection.select(write.db)?;
             connection.send(&write.words.words().iter().collect::<Vec<_>>())?;
@@ -216,11 +202,8 @@ pub(super) fn replay_write(
     keys: &[DbKey],
 ) -> Result<(), MoveError> {
     if deferred.concerns(keys) {
-        for key in keys.iter().filter(|key| deferred.keys.insert(DbKey::clone(key))) {
-            connection.select(key.db)?;
-            connection.send(&[b"PERSIST", &key.name])?;
-        }
-        deferred.push(command.db, command.words, keys.len() > 1);
+        deferred.keys.extend(keys.iter().cloned());
+        deferred.push(command.db, command.words);
         return if deferred.is_full() { Err(MoveError::LargeKeyTooBusy) } else { Ok(()) };
     }
     connection.select(command.db)?;

@@ -195,21 +195,21 @@ impl TargetConnection {
         info.get("cluster_current_epoch").and_then(|epoch| epoch.parse().ok()).ok_or(TargetError::NoEpoch)
     }
 
-    /// Asks for the record of the target's function stamps, which earlier versions lack, and for the dump of its libraries.
+    /// Asks for the record of the target's function stamps and for the dump of its libraries.
     /// All earlier commands must have been answered.
     ///
     /// # Errors
     ///
     /// If the connection is broken, or the target refuses.
-    pub fn function_dump(&mut self) -> Result<(Option<Vec<u8>>, Vec<u8>), TargetError> {
+    pub fn function_dump(&mut self) -> Result<(Vec<u8>, Vec<u8>), TargetError> {
         let reply = self.connection.call(&["FUNCTION", "DUMP"]).map_err(TargetError::Broken)?;
         if let Reply::Error(text) = &reply {
             return Err(TargetError::Rejected(String::from_utf8_lossy(text).into_owned()));
         }
         let bytes = |reply: &Reply| reply.as_bytes().unwrap_or_default().to_vec();
         match reply.as_slice() {
-            Some([record, dump]) => Ok((Some(bytes(record)), bytes(dump))),
-            _ => Ok((None, bytes(&reply))),
+            Some([record, dump]) => Ok((bytes(record), bytes(dump))),
+            _ => Err(TargetError::Rejected("its reply to FUNCTION DUMP has no stamps".to_owned())),
         }
     }
 
@@ -234,19 +234,6 @@ impl TargetConnection {
     pub fn has_command(&mut self, name: &str) -> Result<bool, TargetError> {
         let info = self.connection.call(&["COMMAND", "INFO", name]).map_err(TargetError::Broken)?;
         Ok(matches!(info, Reply::Array(rows) if rows.iter().any(|row| matches!(row, Reply::Array(_)))))
-    }
-
-    /// Gives the target the function libraries that it lacks. It keeps its own version of those that it has. All earlier
-    /// commands must have been answered.
-    ///
-    /// # Errors
-    ///
-    /// If the connection is broken.
-    pub fn share_functions<'a>(&mut self, libraries: impl Iterator<Item = &'a [u8]>) -> Result<(), TargetError> {
-        for code in libraries {
-            self.connection.call(&[&b"FUNCTION"[..], b"LOAD", code]).map_err(TargetError::Broken)?;
-        }
-        Ok(())
     }
 
     /// Reads one reply.

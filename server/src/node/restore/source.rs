@@ -75,8 +75,8 @@ impl DataSource {
             }
             return Ok(Some(DataSource::Snapshot(snapshot)));
         }
-        // A Larder without append-only files may have continued from those of a Redis, and saved snapshots. In a
-        // cluster, earlier versions ignore all such files, so a rollback outdates even those of this node.
+        // A Larder without append-only files may have continued from those of a Redis, and saved snapshots. So may
+        // a cluster node that wrote its snapshot before clusters had append-only files.
         let base = SnapshotOrigin::read(&files.paths[0]);
         let are_own = if config.is_clustered() { base.is_of_cluster && origin.is_of_cluster } else { base.is_larder };
         if origin.is_larder && origin.made > changed && !are_own {

@@ -2,6 +2,9 @@
 
 use crate::cluster::side_by_side;
 use larder_tests::cluster::{Cluster, WAIT_MAX};
+use std::io::{Read, Write};
+use std::net::TcpListener;
+use std::time::{Duration, Instant};
 
 /// Starts three shards, and sets a key on the last node. Returns the key.
 fn start(flags: &[(&str, &str)]) -> (Cluster, String) {
@@ -68,4 +71,36 @@ fn requests_for_a_dead_shard_do_not_wait_for_the_forward_timeout() {
     let (mut cluster, key) = start(&flags);
     cluster.kill(2);
     cluster.client(0).check_matches(&format!("GET {key}"), "CLUSTERDOWN *");
+}
+
+/// For a while, replies on a bus port to each greeting with that of protocol version 9.
+fn answer_with_another_version(listener: &TcpListener, time: Duration) {
+    let greeting = [&b"LDRB\x01"[..], &[0; 57], b"VERSION=\0\x09", &[0; 22]].concat();
+    let until = Instant::now() + time;
+    listener.set_nonblocking(true).unwrap();
+    while Instant::now() < until {
+        match listener.accept() {
+            Ok((mut stream, _)) => {
+                stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
+                let _ = stream.read_exact(&mut vec![0; greeting.len()]).and_then(|()| stream.write_all(&greeting));
+            }
+            Err(_) => std::thread::sleep(Duration::from_millis(10)),
+        }
+    }
+}
+
+#[test]
+fn a_node_that_runs_another_version_is_named_and_keeps_its_keys() {
+    let _permit = side_by_side();
+    let (mut cluster, key) = start_abandoning();
+    cluster.client(2).check("SAVE", "OK");
+    cluster.kill(2);
+    let listener = TcpListener::bind((cluster.address(2).ip(), cluster.bus_port(2))).unwrap();
+    answer_with_another_version(&listener, Duration::from_secs(8));
+    let logs = cluster.log(0) + &cluster.log(1);
+    assert!(logs.contains("it has protocol version 9, and this node has"), "{logs}");
+    drop(listener);
+    cluster.run(2);
+    cluster.wait_until_healthy();
+    cluster.client(2).check(&format!("GET {key}"), r#""old""#);
 }

@@ -175,7 +175,7 @@ fn changes_travel_over_tls_between_nodes_with_restricted_users() {
     cluster.run_all();
     let mut clients = [0, 1].map(|node| cluster.client(node));
     clients.iter_mut().for_each(wait_until_capturing);
-    clients[0].check_matches("CLUSTER CAPTURE shop FEED 0 -1", "ERR only the nodes of the cluster *");
+    clients[0].check_matches("CLUSTER CAPTURE shop CHANGES 0 -1 0 0 0", "ERR only the nodes of the cluster *");
     wait_for_reply(&mut clients[0], "ACL SETUSER app on >secret ~p:* +get +cache.sync", "OK");
     wait_for_reply(&mut clients[0], "ACL SETUSER reader on >secret ~p:* +get", "OK");
     for (node, client) in clients.iter_mut().enumerate() {

@@ -4,8 +4,8 @@
 
 use crate::transport::certificates::free_port;
 use crate::transport::openssl_files::{ACCEPTED, KindFiles, PASSWORD, REFUSED, Workshop};
-use larder::config::{Config, ConnectOptions, NodeConfig};
 use larder_client::connection::{Connection, Options};
+use larder_config::{Config, ConnectOptions, NodeConfig};
 use larder_tests::{Node, programs, wait_long, wait_until};
 use larder_tls::blocking;
 use larder_tls::context::{self, ClientConfig, ServerConfig, TlsContext};
@@ -203,7 +203,7 @@ fn intermediates_in_the_ca_file_are_sent_along() {
     knows_the_root.tls_cert_file = None;
     let client = context::tool_config(&ConnectOptions::default(), &knows_the_root).unwrap();
     let mut server = config(&files, &bundle, "TLSv1.3");
-    server.tls_auth_clients = larder::config::choices::TlsClientAuth::No;
+    server.tls_auth_clients = larder_config::choices::TlsClientAuth::No;
     assert_eq!(refusal((client, TlsContext::load(&server).unwrap().server.unwrap()), "localhost"), None);
 }
 

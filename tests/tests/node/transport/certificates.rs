@@ -1,7 +1,7 @@
 //! Certificates, and the flags of nodes and tools that use them.
 
-use larder::config::{Config, ConnectOptions};
 use larder_client::connection::{Connection, Error, Options};
+use larder_config::{Config, ConnectOptions};
 use larder_testing::certificates::{Authority, CertificateFiles};
 use larder_tests::{Node, TestClient, WAIT_MAX, free_address, programs};
 use larder_tls::{blocking, context};

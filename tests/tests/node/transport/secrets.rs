@@ -1,7 +1,7 @@
 //! Secrets come from files and variables, and appear in no output.
 
 use crate::transport::certificates::{Certificates, free_port, text};
-use larder::config::table::{SETTINGS, Setting};
+use larder_config::table::{SETTINGS, Setting};
 use larder_tests::{Launch, Node, free_address, http, programs, wait_until};
 
 const SECRET: &str = "s3cr3t";

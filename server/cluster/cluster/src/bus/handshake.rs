@@ -1,29 +1,32 @@
 //! The handshake of two nodes on the cluster bus. Bytes go in; bytes and a result come out.
 //!
 //! ```text
-//! caller: greeting                      magic, format, cluster, node, number, incarnation, protocol version, nonce
+//! caller: greeting                      magic, cluster, node, number, incarnation, protocol version, nonce
 //! called: greeting, proof over both     so the caller can verify the peer before it proves anything itself
 //! caller: proof over both
 //! ```
 //!
 //! A proof is an HMAC with the cluster's secret over both greetings and the role of the sender. So it is useless on
 //! any other connection. The keys of the connection are derived from the same input.
+//!
+//! The greeting has the same layout in all versions, so that each end can name the version of the other. A node that is
+//! called by another version replies with its greeting alone.
 
 use super::frame::{FrameReader, FrameWriter, compute_hmac, verify_hmac};
 use crate::codec::{ByteReader, ByteWriter, DecodeError};
 use crate::id::Id;
-use crate::version::ProtocolVersion;
 
-/// The start of every greeting, in all versions.
-const MAGIC: &[u8; 4] = b"LDRB";
+/// The version of all protocols between the nodes of a cluster. Nodes of different versions refuse each other, so any change
+/// of a message or of an internal command only has to raise it.
+pub const PROTOCOL_VERSION: u16 = 10;
 
-/// The format of greetings and frames. Unlike the [`ProtocolVersion`], it must be equal on both ends.
-const VERSION: u8 = 1;
+/// The start of every greeting.
+const MAGIC: &[u8; 5] = b"LDRB\x01";
 
-/// The length of a greeting: magic, format, whether there is a cluster, cluster, node, number, incarnation, protocol version, nonce.
-const GREETING_BYTES: usize = 4 + 1 + 1 + 20 + 20 + 8 + 8 + VERSION_LABEL.len() + 2 + NONCE_BYTES;
+/// The length of a greeting: magic, whether there is a cluster, cluster, node, number, incarnation, protocol version, nonce.
+const GREETING_BYTES: usize = MAGIC.len() + 1 + 20 + 20 + 8 + 8 + VERSION_LABEL.len() + 2 + NONCE_BYTES;
 
-/// Precedes the protocol version. Builds up to `3ac0d07` have neither, and take their bytes for the start of a longer nonce.
+/// Precedes the protocol version in a greeting.
 const VERSION_LABEL: &[u8; 8] = b"VERSION=";
 
 /// The random bytes in a greeting.
@@ -41,7 +44,6 @@ pub struct PeerIdentity {
     pub number: u64,
     /// A number that is different after every start of the process.
     pub incarnation: u64,
-    pub version: ProtocolVersion,
 }
 
 /// Why a connection between two nodes is refused. The texts are for operators.
@@ -54,10 +56,10 @@ pub enum PeerRejection {
     #[error("it uses TLS: set `tls-cluster` to the same value on all nodes")]
     Tls,
     #[error(
-        "it uses version {found} of the bus protocol, and this node version {VERSION}: run the same version \
-         of Larder on both"
+        "it has protocol version {found}, and this node has {PROTOCOL_VERSION}. Different versions of Larder form no \
+         cluster: to upgrade, stop all nodes, and start them all with the new version"
     )]
-    Version { found: u8 },
+    Version { found: u16 },
     #[error("it has a different secret: set `cluster-secret` to the same value on all nodes")]
     Secret,
     #[error(
@@ -125,11 +127,11 @@ impl PeerHandshake {
 
     fn new(own: PeerIdentity, secret: &[u8], nonce: [u8; NONCE_BYTES], is_caller: bool) -> PeerHandshake {
         let mut greeting = ByteWriter(MAGIC.to_vec());
-        greeting.byte(VERSION).flag(own.cluster.is_some()).id(&own.cluster.unwrap_or(Id::new([0; 20]))).id(&own.node);
+        greeting.flag(own.cluster.is_some()).id(&own.cluster.unwrap_or(Id::new([0; 20]))).id(&own.node);
         greeting.0.extend_from_slice(&own.number.to_be_bytes());
         greeting.0.extend_from_slice(&own.incarnation.to_be_bytes());
         greeting.0.extend_from_slice(VERSION_LABEL);
-        greeting.0.extend_from_slice(&own.version.0.to_be_bytes());
+        greeting.0.extend_from_slice(&PROTOCOL_VERSION.to_be_bytes());
         greeting.0.extend_from_slice(&nonce);
         PeerHandshake {
             secret: secret.to_vec(),
@@ -151,9 +153,11 @@ impl PeerHandshake {
         self.input.extend_from_slice(bytes);
         if self.peer_greeting.is_none() {
             let Some(greeting) = self.take_greeting()? else { return Ok(HandshakeProgress::NeedsInput) };
-            self.peer_greeting = Some(greeting);
             if !self.is_caller {
                 out.extend_from_slice(&self.local_greeting);
+            }
+            self.peer_greeting = Some((parse_greeting(&greeting)?, greeting));
+            if !self.is_caller {
                 out.extend_from_slice(&self.proof(false));
             }
         }
@@ -174,32 +178,18 @@ impl PeerHandshake {
         Ok(HandshakeProgress::Done(Box::new(VerifiedPeer { identity: *peer, writer, reader })))
     }
 
-    /// Parses the greeting of the peer, once it is complete.
-    fn take_greeting(&mut self) -> Result<Option<(PeerIdentity, Vec<u8>)>, PeerRejection> {
+    /// Takes the greeting of the peer from the input, once it is complete.
+    fn take_greeting(&mut self) -> Result<Option<Vec<u8>>, PeerRejection> {
         let known = self.input.len().min(MAGIC.len());
         if self.input[..known] != MAGIC[..known] {
             const TLS_HANDSHAKE: u8 = 0x16;
             return Err(if self.input[0] == TLS_HANDSHAKE { PeerRejection::Tls } else { PeerRejection::NotLarderBus });
         }
-        match self.input.get(MAGIC.len()) {
-            Some(&found) if found != VERSION => return Err(PeerRejection::Version { found }),
-            _ if self.input.len() < GREETING_BYTES => return Ok(None),
-            _ => {}
+        if self.input.len() < GREETING_BYTES {
+            return Ok(None);
         }
         let rest = self.input.split_off(GREETING_BYTES);
-        let greeting = std::mem::replace(&mut self.input, rest);
-        let mut from = ByteReader::new(&greeting[MAGIC.len() + 1..]);
-        let mut read = || Ok((from.flag()?, from.id()?, from.id()?));
-        let (has_cluster, cluster, node) = read().map_err(PeerRejection::Code)?;
-        let at = GREETING_BYTES - from.rest().len();
-        let word = |at: usize| u64::from_be_bytes(std::array::from_fn(|byte| greeting[at + byte]));
-        let (number, incarnation) = (word(at), word(at + 8));
-        let version = match greeting[at + 16..].strip_prefix(VERSION_LABEL) {
-            Some(&[high, low, ..]) => ProtocolVersion(u16::from_be_bytes([high, low])),
-            _ => ProtocolVersion::marked_in(incarnation),
-        };
-        let peer = PeerIdentity { cluster: has_cluster.then_some(cluster), node, number, incarnation, version };
-        Ok(Some((peer, greeting)))
+        Ok(Some(std::mem::replace(&mut self.input, rest)))
     }
 
     /// Checks the identity of the peer. This comes after the proof, so that a peer without the secret learns nothing.
@@ -237,4 +227,21 @@ impl PeerHandshake {
             &[if of_caller { b"key of the caller" } else { b"key of the called" }, caller, called],
         )
     }
+}
+
+/// Parses a complete greeting, and refuses another protocol version.
+fn parse_greeting(greeting: &[u8]) -> Result<PeerIdentity, PeerRejection> {
+    let mut from = ByteReader::new(&greeting[MAGIC.len()..]);
+    let mut read = || Ok((from.flag()?, from.id()?, from.id()?));
+    let (has_cluster, cluster, node) = read().map_err(PeerRejection::Code)?;
+    let rest = from.rest();
+    let Some(&[high, low, ..]) = rest[16..].strip_prefix(VERSION_LABEL) else {
+        return Err(PeerRejection::Code(DecodeError::Invalid("it names no protocol version")));
+    };
+    let found = u16::from_be_bytes([high, low]);
+    if found != PROTOCOL_VERSION {
+        return Err(PeerRejection::Version { found });
+    }
+    let word = |at: usize| u64::from_be_bytes(std::array::from_fn(|byte| rest[at + byte]));
+    Ok(PeerIdentity { cluster: has_cluster.then_some(cluster), node, number: word(0), incarnation: word(8) })
 }

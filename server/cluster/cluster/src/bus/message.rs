@@ -10,7 +10,6 @@ use crate::meeting::Invitation;
 use crate::orchestrator::{NodeReport, ReportReply, StopImpact};
 use crate::shard_lease::{LeaseMessage, PrimaryContact, Promise, PromiseRequest, QuietShards};
 use crate::topology::{NAME_BYTES_MAX, NODES_MAX, TopologyChange, decode_change, encode_change};
-use crate::version::ProtocolVersion;
 use std::time::Duration;
 
 /// The maximum length of an error text.
@@ -58,24 +57,6 @@ pub enum Message {
     Profile { profile: NodeProfile, policies: String },
 }
 
-impl Message {
-    /// The part of the message that a node of this version can read. It would close the link otherwise.
-    pub fn readable_by(self, version: ProtocolVersion) -> Option<Message> {
-        let lacks_shard_leases = version < ProtocolVersion::SHARD_LEASES;
-        match self {
-            Message::Lease(_) | Message::QuietShards(_) if lacks_shard_leases => None,
-            Message::Report { sent_us, report } if lacks_shard_leases => {
-                Some(Message::Report { sent_us, report: NodeReport { contact: None, stream_epoch: None, ..report } })
-            }
-            Message::Health(health) if version < ProtocolVersion::DIRECT_MESSAGES => {
-                Some(Message::Health(HealthSummary { version: None, ..health }))
-            }
-            Message::Ports { .. } if version < ProtocolVersion::ANNOUNCED_PORTS => None,
-            other => Some(other),
-        }
-    }
-}
-
 /// The outcome of a request for a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ChangeOutcome {
@@ -101,20 +82,10 @@ pub fn encode(message: &Message) -> Vec<u8> {
         }
         Message::Report { sent_us, report } => {
             let NodeReport { node, incarnation, epoch, offset, contact, stream_epoch } = report;
-            let kind = match (contact, stream_epoch) {
-                (None, _) => 1,
-                (Some(_), None) => 10,
-                (Some(_), Some(_)) => 15,
-            };
-            to.byte(kind).number(*sent_us).id(node).number(*incarnation).number(*epoch).flag(offset.is_some());
-            if let Some(offset) = offset {
-                to.number(*offset);
-            }
-            if let Some(PrimaryContact { silence, is_known }) = contact {
-                to.number(silence.as_micros() as u64).flag(*is_known);
-                if let Some(stream_epoch) = stream_epoch {
-                    to.number(*stream_epoch);
-                }
+            to.byte(1).number(*sent_us).id(node).number(*incarnation).number(*epoch);
+            to.number(contact.silence.as_micros() as u64).flag(contact.is_known);
+            for optional in [offset, stream_epoch] {
+                to.flag(optional.is_some()).number(optional.unwrap_or(0));
             }
         }
         Message::Lease(LeaseMessage::Request(request)) => write_request(to.byte(11), request),
@@ -137,8 +108,7 @@ pub fn encode(message: &Message) -> Vec<u8> {
             });
         }
         Message::ReportReply { sent_us, reply } => {
-            let (shard, epoch) = reply.lease.map_or((0, 0), |(shard, epoch)| (shard.0, epoch));
-            to.byte(2).number(*sent_us).number(shard.into()).number(epoch).flag(reply.hand_over_to.is_some());
+            to.byte(2).number(*sent_us).flag(reply.hand_over_to.is_some());
             if let Some(id) = &reply.hand_over_to {
                 to.id(id);
             }
@@ -183,16 +153,13 @@ pub fn encode(message: &Message) -> Vec<u8> {
             to.byte(9).number(*number).id(cluster).id(&former.unwrap_or(NO_ID)).flag(*sender_stays);
             to.text(host).number((*bus_port).into());
         }
-        Message::Health(HealthSummary { silent, offsets, version }) => {
-            to.byte(if version.is_some() { 17 } else { 5 }).list(silent.iter(), |to, id| {
+        Message::Health(HealthSummary { silent, offsets }) => {
+            to.byte(5).list(silent.iter(), |to, id| {
                 to.id(id);
             });
             to.list(offsets.iter(), |to, (id, offset)| {
                 to.id(id).number(*offset);
             });
-            if let Some(version) = version {
-                to.number(version.0.into());
-            }
         }
     }
     debug_assert!(to.0.len() <= FRAME_BYTES_MAX);
@@ -211,15 +178,12 @@ pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
     }
     let from = &mut ByteReader::new(rest);
     let message = match kind {
-        1 | 10 | 15 => {
+        1 => {
             let (sent_us, node, incarnation) = (from.number()?, from.id()?, from.number()?);
             let epoch = from.number()?;
-            let offset = if from.flag()? { Some(from.number()?) } else { None };
-            let contact = match kind {
-                1 => None,
-                _ => Some(PrimaryContact { silence: Duration::from_micros(from.number()?), is_known: from.flag()? }),
-            };
-            let stream_epoch = if kind == 15 { Some(from.number()?) } else { None };
+            let contact = PrimaryContact { silence: Duration::from_micros(from.number()?), is_known: from.flag()? };
+            let offset = from.flag()?.then_some(from.number()?);
+            let stream_epoch = from.flag()?.then_some(from.number()?);
             let report = NodeReport { node, incarnation, epoch, offset, contact, stream_epoch };
             Message::Report { sent_us, report }
         }
@@ -238,10 +202,9 @@ pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
             shards: from.list(NODES_MAX, |from| Ok((ShardId(from.small()?), from.number()?)))?.into_iter().collect(),
         }),
         2 => {
-            let (sent_us, shard, epoch) = (from.number()?, from.small()?, from.number()?);
-            let lease = (shard > 0).then_some((ShardId(shard), epoch));
+            let sent_us = from.number()?;
             let hand_over_to = if from.flag()? { Some(from.id()?) } else { None };
-            Message::ReportReply { sent_us, reply: ReportReply { lease, hand_over_to } }
+            Message::ReportReply { sent_us, reply: ReportReply { hand_over_to } }
         }
         3 => return Ok(Message::Propose { number: from.number()?, change: decode_change(from.rest())? }),
         4 => {
@@ -257,10 +220,9 @@ pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
             };
             Message::ChangeOutcome { number, outcome }
         }
-        5 | 17 => Message::Health(HealthSummary {
+        5 => Message::Health(HealthSummary {
             silent: from.list(NODES_MAX, ByteReader::id)?.into_iter().collect(),
             offsets: from.list(NODES_MAX, |from| Ok((from.id()?, from.number()?)))?.into_iter().collect(),
-            version: if kind == 17 { Some(ProtocolVersion(from.small()?)) } else { None },
         }),
         6 => Message::FailOver { number: from.number()?, node: from.id()?, forced: from.flag()? },
         7 => Message::PrepareStop { incarnation: from.number()? },

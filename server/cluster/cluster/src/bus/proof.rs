@@ -1,5 +1,6 @@
 //! Proofs of membership for connections between nodes outside the bus.
 
+use super::PROTOCOL_VERSION;
 use super::frame::{compute_hmac, verify_hmac};
 use crate::id::Id;
 
@@ -24,10 +25,13 @@ impl ProofPurpose {
     }
 }
 
-/// Computes the proof that `source` sends to `target`. It is bound to the purpose, to both nodes and to the
-/// incarnation of the target.
+/// Computes the proof that `source` sends to `target`. It is bound to the purpose, to both nodes, to the
+/// incarnation of the target and to the protocol version.
 pub fn peer_proof(purpose: ProofPurpose, secret: &[u8], source: Id, target: Id, incarnation: u64) -> [u8; 32] {
-    compute_hmac(secret, &[purpose.name(), source.bytes(), target.bytes(), &incarnation.to_be_bytes()])
+    compute_hmac(
+        secret,
+        &[purpose.name(), source.bytes(), target.bytes(), &incarnation.to_be_bytes(), &PROTOCOL_VERSION.to_be_bytes()],
+    )
 }
 
 /// Checks the proof of a peer.
@@ -38,5 +42,9 @@ pub fn verify_peer_proof(
     incarnation: u64,
     proof: &[u8; 32],
 ) -> bool {
-    verify_hmac(secret, &[purpose.name(), source.bytes(), target.bytes(), &incarnation.to_be_bytes()], proof)
+    verify_hmac(
+        secret,
+        &[purpose.name(), source.bytes(), target.bytes(), &incarnation.to_be_bytes(), &PROTOCOL_VERSION.to_be_bytes()],
+        proof,
+    )
 }

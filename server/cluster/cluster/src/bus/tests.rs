@@ -3,19 +3,18 @@
 use super::*;
 use crate::announced_ports::{AnnouncedPorts, PortPair};
 use crate::control_plane::HealthSummary;
-use crate::id::{Id, ShardId};
+use crate::id::Id;
 use crate::meeting::Invitation;
 use crate::orchestrator::{NodeReport, ReportReply, StopImpact};
+use crate::shard_lease::PrimaryContact;
 use crate::topology::TopologyChange;
-use crate::version::{ProtocolVersion, marked_incarnation};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
 const CLUSTER: Id = Id::new([9; 20]);
 
 fn peer(number: u8) -> PeerIdentity {
-    let version = ProtocolVersion(300 + u16::from(number));
-    PeerIdentity { cluster: Some(CLUSTER), node: Id::new([number; 20]), number: 3, incarnation: number.into(), version }
+    PeerIdentity { cluster: Some(CLUSTER), node: Id::new([number; 20]), number: 3, incarnation: number.into() }
 }
 
 /// One end of a connection, and the secret that it knows.
@@ -60,17 +59,21 @@ fn rejection(result: Result<VerifiedPeer, PeerRejection>) -> String {
 }
 
 #[test]
-fn a_node_that_announces_no_version_has_that_of_its_incarnation() {
+fn both_ends_name_another_protocol_version_and_prove_nothing() {
+    let identity = [&b"LDRB\x01\x01"[..], &[9; 20], &[2; 20], &3_u64.to_be_bytes(), &5_u64.to_be_bytes()].concat();
+    let greeting = [&identity[..], b"VERSION=\0\x09", &[7; NONCE_BYTES]].concat();
     let mut own_greeting = Vec::new();
     let mut caller = PeerHandshake::initiate(peer(1), b"s", [1; NONCE_BYTES], &mut own_greeting);
-    // What a node of `3ac0d07` replies.
-    let incarnation = marked_incarnation(5).to_be_bytes();
-    let greeting = [&b"LDRB\x01\x01"[..], &[9; 20], &[2; 20], &3_u64.to_be_bytes(), &incarnation, &[7; 32]].concat();
-    assert_eq!(own_greeting.len(), greeting.len());
-    let proof = frame::compute_hmac(b"s", &[b"proof of the called", &own_greeting, &greeting]);
-    let progress = caller.feed(&[&greeting[..], &proof].concat(), &mut Vec::new());
-    let Ok(HandshakeProgress::Done(verified)) = progress else { panic!("{progress:?}") };
-    assert_eq!(verified.identity.version, ProtocolVersion::CONFLICT_FIELDS);
+    let mut reply = Vec::new();
+    assert_eq!(caller.feed(&greeting, &mut reply).err(), Some(PeerRejection::Version { found: 9 }));
+    assert_eq!(reply, []);
+    let mut called = PeerHandshake::accept(peer(1), b"s", [1; NONCE_BYTES]);
+    assert_eq!(called.feed(&greeting, &mut reply).err(), Some(PeerRejection::Version { found: 9 }));
+    assert_eq!(reply, own_greeting, "the caller learns the version");
+
+    let unversioned = [&identity[..], &[7; 32]].concat();
+    let error = PeerHandshake::accept(peer(1), b"s", [1; NONCE_BYTES]).feed(&unversioned, &mut reply).unwrap_err();
+    assert!(error.to_string().contains("it names no protocol version"), "{error}");
 }
 
 #[test]
@@ -122,16 +125,9 @@ fn foreign_peers_are_rejected_with_a_hint() {
     let (caller, _) = connect((peer(1), b"s"), (peer(1), b"s"), 50);
     assert_eq!(rejection(caller), "its address is now that of this node");
 
-    let mut out = Vec::new();
     let response =
         |bytes: &[u8]| PeerHandshake::accept(peer(2), b"s", [2; NONCE_BYTES]).feed(bytes, &mut Vec::new()).unwrap_err();
     assert_eq!(response(b"GET / HTTP/1.1\r\n"), PeerRejection::NotLarderBus);
-    PeerHandshake::initiate(peer(1), b"s", [1; NONCE_BYTES], &mut out);
-    out[4] = 2;
-    assert_eq!(
-        response(&out).to_string(),
-        "it uses version 2 of the bus protocol, and this node version 1: run the same version of Larder on both"
-    );
 }
 
 #[test]
@@ -179,17 +175,19 @@ fn messages() -> impl Strategy<Value = Message> {
         Just(ChangeOutcome::Unknown),
         any::<u64>().prop_map(|number| ChangeOutcome::Joined { number }),
     ];
-    let lease = proptest::option::of((1u32.., any::<u64>()).prop_map(|(shard, epoch)| (ShardId(shard), epoch)));
     prop_oneof![
         any::<Vec<u8>>().prop_map(Message::Raft),
-        (any::<[u64; 3]>(), id(), any::<Option<u64>>()).prop_map(|([sent_us, incarnation, epoch], node, offset)| {
-            Message::Report {
-                sent_us,
-                report: NodeReport { node, incarnation, epoch, offset, contact: None, stream_epoch: None },
+        (any::<[u64; 4]>(), id(), any::<[Option<u64>; 2]>(), any::<bool>()).prop_map(
+            |([sent_us, incarnation, epoch, silence_us], node, [offset, stream_epoch], is_known)| {
+                let contact = PrimaryContact { silence: std::time::Duration::from_micros(silence_us), is_known };
+                Message::Report {
+                    sent_us,
+                    report: NodeReport { node, incarnation, epoch, offset, contact, stream_epoch },
+                }
             }
-        }),
-        (any::<u64>(), lease, proptest::option::of(id())).prop_map(|(sent_us, lease, hand_over_to)| {
-            Message::ReportReply { sent_us, reply: ReportReply { lease, hand_over_to } }
+        ),
+        (any::<u64>(), proptest::option::of(id())).prop_map(|(sent_us, hand_over_to)| {
+            Message::ReportReply { sent_us, reply: ReportReply { hand_over_to } }
         }),
         (any::<u64>(), id(), any::<bool>()).prop_map(|(number, node, is_leaving)| Message::Propose {
             number,
@@ -201,15 +199,12 @@ fn messages() -> impl Strategy<Value = Message> {
             node,
             forced
         }),
-        (vec(id(), 0..9), vec((id(), any::<u64>()), 0..9), any::<Option<u16>>()).prop_map(
-            |(silent, offsets, version)| {
-                Message::Health(HealthSummary {
-                    silent: silent.into_iter().collect(),
-                    offsets: offsets.into_iter().collect(),
-                    version: version.map(ProtocolVersion),
-                })
-            }
-        ),
+        (vec(id(), 0..9), vec((id(), any::<u64>()), 0..9)).prop_map(|(silent, offsets)| {
+            Message::Health(HealthSummary {
+                silent: silent.into_iter().collect(),
+                offsets: offsets.into_iter().collect(),
+            })
+        }),
         any::<u64>().prop_map(|incarnation| Message::PrepareStop { incarnation }),
         "[a-z ]{0,20}".prop_map(Message::Policies),
         any::<([u16; 4], [bool; 3])>().prop_map(|(numbers, [is_announced_as_replica, is_stopping, is_request])| {

@@ -7,7 +7,6 @@ use crate::consensus::journal::Disk;
 use crate::id::Id;
 use crate::shard_lease::QuietShards;
 use crate::topology::TopologyChange;
-use crate::version::ProtocolVersion;
 use std::time::Duration;
 
 impl<D: Disk> ControlPlane<D> {
@@ -16,7 +15,6 @@ impl<D: Disk> ControlPlane<D> {
         let (node, incarnation) = (self.me.node, self.me.facts.incarnation);
         if self.topology.abandon_delay_of(node).is_none()
             && self.topology.node(node).is_some_and(|known| known.facts == self.me.facts)
-            && self.topology.has_shard_leases()
             && !self.pending.has(&RequestOrigin::Registration)
         {
             let change = TopologyChange::SetAbandonDelay { node, incarnation, after };
@@ -37,19 +35,5 @@ impl<D: Disk> ControlPlane<D> {
         if let Some(leader) = &mut self.leader_state {
             leader.note_quiet_shards(now, voter, quiet);
         }
-    }
-
-    /// Why a change is refused because a node of an earlier version would meet `cluster-abandon-after` in the log.
-    pub(super) fn abandonment_version_error(&self, change: &TopologyChange) -> Option<String> {
-        let is_refused = match change {
-            TopologyChange::Join { facts, .. } | TopologyChange::Meet { facts, .. } => {
-                ProtocolVersion::marked_in(facts.incarnation) < ProtocolVersion::SHARD_LEASES
-                    && self.topology.uses_abandonment()
-            }
-            TopologyChange::SetAbandonDelay { .. } => !self.topology.has_shard_leases(),
-            _ => false,
-        };
-        let text = "the cluster uses cluster-abandon-after, which earlier versions of Larder lack: upgrade all nodes";
-        is_refused.then(|| text.to_owned())
     }
 }

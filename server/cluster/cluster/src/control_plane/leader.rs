@@ -1,4 +1,4 @@
-//! The work of the leader: it handles reports, grants leases, and proposes the decisions of the orchestrator.
+//! The work of the leader: it handles reports, and proposes the decisions of the orchestrator.
 
 use super::requests::{ControlRequest, RequestOrigin};
 use super::{ControlPlane, HealthSummary};
@@ -56,7 +56,7 @@ impl LeaderState {
         let Some(at) = self.confirmations.remove(&ticket) else { return false };
         if is_confirmed {
             // The majority still followed this leader when the confirmation was requested.
-            self.orchestrator.get_or_insert_with(|| Orchestrator::new(at, settings.clone())).confirm_leadership(at);
+            self.orchestrator.get_or_insert_with(|| Orchestrator::new(at, settings.clone()));
         }
         true
     }
@@ -80,6 +80,12 @@ impl LeaderState {
     pub fn note_gone(&mut self, id: Id) {
         if let Some(orchestrator) = &mut self.orchestrator {
             orchestrator.note_gone(id);
+        }
+    }
+
+    pub fn note_other_version(&mut self, now: Duration, id: Id) {
+        if let Some(orchestrator) = &mut self.orchestrator {
+            orchestrator.note_other_version(now, id);
         }
     }
 
@@ -171,8 +177,7 @@ impl<D: Disk> ControlPlane<D> {
         if self.leader_state.is_none() {
             return;
         }
-        let is_confirmed = self.leader_state.as_ref().is_some_and(LeaderState::is_confirmed);
-        if !is_confirmed || !self.topology.has_shard_leases() {
+        if !self.leader_state.as_ref().is_some_and(LeaderState::is_confirmed) {
             self.request_confirmation(now);
         }
         if self.ticks.is_multiple_of(HEALTH_TICKS) {
@@ -202,9 +207,7 @@ impl<D: Disk> ControlPlane<D> {
         };
         let turns =
             if silent == self.health.silent { self.topology.nodes().len().div_ceil(HEALTH_RECEIVERS_MAX) } else { 1 };
-        // A new leader never hears from a node that is down.
-        let version = self.lowest_announced_version().or(self.health.version);
-        self.health = HealthSummary { silent, offsets, version };
+        self.health = HealthSummary { silent, offsets };
         let turn = (self.ticks / HEALTH_TICKS) as usize % turns.max(1);
         let due = self.topology.nodes().keys().skip(turn).step_by(turns.max(1));
         let others = due.filter(|id| **id != self.me.node && !self.health.silent.contains(id));

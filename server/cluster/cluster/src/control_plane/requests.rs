@@ -101,32 +101,17 @@ impl<D: Disk> ControlPlane<D> {
         self.pending
             .by_ticket
             .insert(ticket, PendingRequest { origin, request, since: now, stage: RequestStage::Waiting });
-        match is_full {
-            true => {
-                self.finish(ticket, ChangeOutcome::Refused("too many changes are in progress; try again".to_owned()))
-            }
-            false => match self.version_error(ticket) {
-                Some(error) => self.finish(ticket, ChangeOutcome::Refused(error)),
-                None => self.dispatch(now, ticket),
-            },
+        if is_full {
+            self.finish(ticket, ChangeOutcome::Refused("too many changes are in progress; try again".to_owned()));
+        } else {
+            self.dispatch(now, ticket);
         }
         ticket
     }
 
-    /// Rejects a change after which a node with an earlier version could not read the log.
-    fn version_error(&self, ticket: u64) -> Option<String> {
-        let ControlRequest::Change(change) = &self.pending.by_ticket.get(&ticket)?.request else { return None };
-        if let Some(error) = self.abandonment_version_error(change) {
-            return Some(error);
-        }
-        self.topology.outdated_node(change).map(|node| {
-            format!("node {node} runs an earlier version of Larder, which does not support manual slot placement: upgrade it first")
-        })
-    }
-
     /// Handles a request from another node.
     pub(super) fn handle_peer_request(&mut self, now: Duration, from: Id, number: u64, request: ControlRequest) {
-        if let Some(error) = self.duplicate_id_error(now, &request).or_else(|| self.outdated_joiner_error(&request)) {
+        if let Some(error) = self.duplicate_id_error(now, &request) {
             let outcome = ChangeOutcome::Refused(error);
             return self.out.messages.push((from, Message::ChangeOutcome { number, outcome }));
         }

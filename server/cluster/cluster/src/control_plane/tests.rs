@@ -7,7 +7,6 @@ mod host;
 mod membership;
 mod random_faults;
 mod scale;
-mod versions;
 
 use std::time::Duration;
 

@@ -31,10 +31,7 @@ pub(super) fn decide(view: &OrchestratorView<'_>, members: &MemberNumbers) -> Ve
         if shard.eligible.contains(&shard.primary) && view.stays_up(shard.primary) {
             return Some(TopologyChange::Promote { shard: id, epoch, node: shard.primary, forced: false });
         }
-        let is_due = is_dead(view, shard)
-            && view.topology.has_shard_leases()
-            && has_heir(view)
-            && is_quiet(view, members, (id, epoch));
+        let is_due = is_dead(view, shard) && has_heir(view) && is_quiet(view, members, (id, epoch));
         is_due.then(|| match shard.has_valid_primary() {
             true => TopologyChange::SuspendShard { shard: id, epoch },
             false => TopologyChange::AbandonShard { shard: id, epoch },
@@ -45,7 +42,9 @@ pub(super) fn decide(view: &OrchestratorView<'_>, members: &MemberNumbers) -> Ve
 
 fn is_dead(view: &OrchestratorView<'_>, shard: &Shard) -> bool {
     let Some(delay) = view.topology.abandon_delay(shard) else { return false };
-    shard.data_holders().all(|id| view.has_failed(id) && view.silence(id) > delay)
+    let runs_other_version =
+        |id: Id| view.orchestrator.other_version_at.get(&id).is_some_and(|at| view.now.saturating_sub(*at) <= delay);
+    shard.data_holders().all(|id| view.has_failed(id) && view.silence(id) > delay && !runs_other_version(id))
 }
 
 /// Whether any node could serve the slots. Otherwise their data would be lost for nothing.

@@ -39,42 +39,26 @@ pub(super) fn decide(view: &OrchestratorView<'_>) -> Vec<Promotion> {
         let requested =
             view.orchestrator.requests.get(&id).filter(|request| request.forced).map(|request| request.node);
         let forced = requested.is_some();
-        let node = match shard.lacks_complete_copy() {
-            // Without a complete copy there is no lease to wait for.
-            true => requested.or_else(|| most_complete_member(view, shard)),
-            false if is_primary_gone(view, shard) || is_lease_over(view, id, shard) => requested
-                .or_else(|| best_replica(view, shard).filter(|node| has_primary_failed(view, id, shard, *node))),
-            false => None,
+        let node = if shard.lacks_complete_copy() {
+            requested.or_else(|| most_complete_member(view, shard))
+        } else if has_waited_for_reports(view) {
+            requested.or_else(|| best_replica(view, shard).filter(|node| has_primary_failed(view, shard, *node)))
+        } else {
+            None
         };
         Some(Promotion { shard: id, epoch: shard.epoch, node: node?, forced })
     };
     view.topology.shards().iter().filter_map(promotion).collect()
 }
 
-/// Whether the process of the primary has ended, and its successor will wait for its lease by itself.
-fn is_primary_gone(view: &OrchestratorView<'_>, shard: &Shard) -> bool {
-    view.orchestrator.gone.contains(&shard.primary)
-        && view.has_failed(shard.primary)
-        && view.topology.has_shard_leases()
-}
-
-/// Whether all leases of the primary have expired, including those of a former leader.
-pub(super) fn is_lease_over(view: &OrchestratorView<'_>, id: ShardId, shard: &Shard) -> bool {
-    let lease = view.settings().lease + view.settings().lease_slack;
-    // A primary that has restarted after a crash has no lease and gets none, so there is nothing to wait for.
-    let last_lease = view.orchestrator.last_leases.get(&id).filter(|(epoch, _)| *epoch == shard.epoch);
-    let last = last_lease.map_or(view.orchestrator.leader_since, |(_, at)| *at);
-    // A former leader may have granted leases until its last confirmation was too old.
-    let confirmation_age =
-        if shard.has_valid_primary() { view.settings().confirmation_age_max } else { Duration::ZERO };
-    view.now.saturating_sub(last) > lease
-        && view.now.saturating_sub(view.orchestrator.leader_since) > lease + confirmation_age
+/// Whether the running nodes have had the time to report to this leader, so that it knows which replica has the most data.
+pub(super) fn has_waited_for_reports(view: &OrchestratorView<'_>) -> bool {
+    view.now.saturating_sub(view.orchestrator.leader_since) > GONE_AFTER
 }
 
 /// Whether the primary has restarted, or neither the leader nor the `successor` has heard from it for too long.
-fn has_primary_failed(view: &OrchestratorView<'_>, id: ShardId, shard: &Shard, successor: Id) -> bool {
-    // A proposed promotion may still be committed, so the primary must not get its lease back.
-    if view.orchestrator.promoting.contains(&(id, shard.epoch)) || !shard.has_valid_primary() {
+fn has_primary_failed(view: &OrchestratorView<'_>, shard: &Shard, successor: Id) -> bool {
+    if !shard.has_valid_primary() {
         return true;
     }
     let silence_max = match view.orchestrator.gone.contains(&shard.primary) {
@@ -82,11 +66,10 @@ fn has_primary_failed(view: &OrchestratorView<'_>, id: ShardId, shard: &Shard, s
         false if shard.in_sync.contains(&successor) => view.settings().silence_max,
         false => view.settings().silence_max * STALE_WAIT_FACTOR,
     };
-    let report = view.report(successor).filter(|_| view.topology.has_shard_leases());
+    let report = view.report(successor);
     // An older report is about a former primary.
-    let has_lost_contact = report.is_none_or(|report| {
-        report.epoch >= shard.epoch && report.contact.is_none_or(|contact| contact.silence > silence_max)
-    });
+    let has_lost_contact =
+        report.is_none_or(|report| report.epoch >= shard.epoch && report.contact.silence > silence_max);
     view.silence(shard.primary) > silence_max && has_lost_contact
 }
 

@@ -52,11 +52,11 @@ fn is_stopped(view: &OrchestratorView<'_>, id: Id) -> bool {
 }
 
 fn can_be_removed(view: &OrchestratorView<'_>, id: Id, node: &ClusterNode) -> bool {
-    let Some((shard_id, shard)) = node.shard.and_then(|id| Some((id, view.topology.shard(id)?))) else { return true };
+    let Some(shard) = node.shard.and_then(|id| view.topology.shard(id)) else { return true };
     let mut complete = shard.members().filter(|other| *other != id && shard.has_complete_copy(*other)).peekable();
     if complete.peek().is_none() {
         return view.silence(id) > view.settings().grace_period;
     }
     let can_fail_over = complete.any(|member| view.is_alive(member));
-    shard.primary != id || !can_fail_over && super::failover::is_lease_over(view, shard_id, shard)
+    shard.primary != id || !can_fail_over && super::failover::has_waited_for_reports(view)
 }

@@ -41,8 +41,9 @@ fn free_nodes(view: &OrchestratorView<'_>) -> Vec<Id> {
         let node = view.topology.node(id);
         let has_none = node
             .is_some_and(|node| node.shard.is_none() && !node.facts.is_witness && !node.is_leaving && !node.is_manual);
-        let is_ready = node.is_some_and(|node| !replacement::must_wait(view, id, node));
-        has_none && view.is_alive(id) && !view.is_stopping(id) && is_ready && !view.topology.has_abandoned_data(id)
+        // It searches all nodes, so it comes last.
+        let is_ready = || node.is_some_and(|node| !replacement::must_wait(view, id, node));
+        has_none && view.is_alive(id) && !view.is_stopping(id) && !view.topology.has_abandoned_data(id) && is_ready()
     };
     let mut free: Vec<Id> = view.topology.nodes().keys().copied().filter(|id| is_free(*id)).collect();
     free.sort_by_key(|id| view.topology.node(*id).map(|node| node.number));

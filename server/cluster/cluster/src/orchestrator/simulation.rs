@@ -1,7 +1,7 @@
 //! A simulation of clusters with hundreds of nodes and all kinds of failures, in one
 //! thread and reproducible by a seed.
 //!
-//! The topology, the orchestrator, the leases and the reactions of the nodes are real. Two things are simplified: the
+//! The topology, the orchestrator, the shard leases and the reactions of the nodes are real. Two things are simplified: the
 //! Raft log is a list that the leader appends to while it reaches a majority (`consensus` has a simulation of its
 //! own), and the data of a shard is a list of writes.
 //!
@@ -14,11 +14,11 @@
 //! After all failures are repaired, every slot has an owner, the slots are balanced, nothing moves, and every shard
 //! has its replicas.
 //!
-//! `LARDER_TEST_EVENTS` sets the length of the history of 500 nodes.
+//! `LARDER_TEST_SEEDS` sets the number of histories, and `LARDER_TEST_EVENTS` the length of those with 500 nodes.
 
 mod world;
 
-use larder_testing::{Random, seed, seeds, setting};
+use larder_testing::{Random, seeds, setting};
 use world::World;
 
 /// Subjects a cluster to random events, then repairs it and waits until it is stable.
@@ -53,8 +53,21 @@ fn small_clusters_survive_random_events() {
 
 #[test]
 fn five_hundred_nodes_survive_random_events() {
-    let world = run(seed(), 500, 1, setting("LARDER_TEST_EVENTS").unwrap_or(1_500) as usize);
-    eprintln!("{}", world.stats());
+    for seed in seeds(1) {
+        let world = run(seed, 500, 1, setting("LARDER_TEST_EVENTS").unwrap_or(1_500) as usize);
+        eprintln!("seed {seed}: {}", world.stats());
+    }
+}
+
+#[test]
+#[should_panic(expected = "accept writes for shard")]
+fn a_planted_second_writer_among_five_hundred_nodes_is_found() {
+    let mut world = World::new(7, 500, 1);
+    world.run_until_at_rest("the cluster is formed");
+    world.isolate_and_turn_clock_back(world.primaries()[100]);
+    for _ in 0..200 {
+        world.step();
+    }
 }
 
 #[test]

@@ -11,6 +11,8 @@ struct Scenario {
     members: MemberNumbers,
     now: Duration,
     index: u64,
+    /// What replicas report about their primary. At first they know it, and have not heard it for long.
+    contact: PrimaryContact,
 }
 
 fn id(number: u8) -> Id {
@@ -37,7 +39,8 @@ impl Scenario {
         let now = Duration::from_secs(100);
         let members = MemberNumbers { voters: BTreeSet::from([1]), ..MemberNumbers::default() };
         let orchestrator = Orchestrator::new(now, settings());
-        let mut scenario = Scenario { topology: Topology::default(), orchestrator, members, now, index: 0 };
+        let contact = PrimaryContact { silence: Duration::from_secs(60), is_known: true };
+        let mut scenario = Scenario { topology: Topology::default(), orchestrator, members, now, index: 0, contact };
         scenario.make(TopologyChange::FoundCluster { cluster: id(99), first: 0, replicas_wanted });
         (1..=nodes).for_each(|node| {
             scenario.make(TopologyChange::Join { node: id(node), number: None, facts: facts(node, 1) })
@@ -73,27 +76,25 @@ impl Scenario {
         self.make(change);
     }
 
-    /// Lets time pass while a majority follows the leader.
     fn pass(&mut self, ms: u64) {
         self.now += Duration::from_millis(ms);
-        self.orchestrator.confirm_leadership(self.now);
     }
 
-    fn report(&mut self, node: u8, incarnation: u64) -> ReportReply {
-        self.report_at(node, incarnation, Some(0))
+    fn report(&mut self, node: u8, incarnation: u64) {
+        self.report_at(node, incarnation, Some(0));
     }
 
     /// Handles a report of a node with this stream offset; `None` if it is loading.
-    fn report_at(&mut self, node: u8, incarnation: u64, offset: Option<u64>) -> ReportReply {
+    fn report_at(&mut self, node: u8, incarnation: u64, offset: Option<u64>) {
         let report = NodeReport {
             node: id(node),
             incarnation,
             epoch: self.topology.epoch(),
             offset,
-            contact: None,
+            contact: self.contact,
             stream_epoch: None,
         };
-        self.orchestrator.handle_report(self.now, &self.topology, report)
+        self.orchestrator.handle_report(self.now, &self.topology, report);
     }
 
     /// Restarts a node.
@@ -124,19 +125,29 @@ impl Scenario {
 }
 
 #[test]
-fn a_new_primary_has_time_to_request_its_lease() {
+fn a_silent_primary_is_replaced_once_its_replica_has_lost_it_too() {
+    let mut scenario = Scenario::of(2, 1);
+    scenario.pass(60_000);
+    scenario.contact.silence = settings().silence_max;
+    scenario.report(2, 1);
+    assert!(!scenario.decide().contains(&scenario.promote(2)), "the replica still hears it");
+    scenario.contact.silence += Duration::from_millis(1);
+    scenario.report(2, 1);
+    assert!(scenario.decide().contains(&scenario.promote(2)));
+}
+
+#[test]
+fn a_new_primary_is_judged_by_reports_that_know_of_it() {
     let mut scenario = Scenario::of(3, 2);
     scenario.orchestrator.note_gone(id(1));
     scenario.pass(1131);
     scenario.report_all(&[2, 3]);
     scenario.apply_only(scenario.promote(2));
     scenario.orchestrator.note_gone(id(2));
-    scenario.pass(50);
-    assert_eq!(scenario.decide(), [], "it has only just been promoted");
-    scenario.pass(880);
-    assert_eq!(scenario.decide(), []);
-    scenario.pass(1);
-    assert_eq!(scenario.decide(), [scenario.promote(3)], "it has not requested a lease in time");
+    scenario.pass(1000);
+    assert_eq!(scenario.decide(), [], "the last report is about the former primary");
+    scenario.report(3, 1);
+    assert_eq!(scenario.decide(), [scenario.promote(3)]);
 }
 
 #[test]
@@ -192,41 +203,28 @@ fn all_nodes_have_time_to_report_to_a_leader_that_was_suspended() {
 }
 
 #[test]
-fn a_primary_that_is_being_replaced_gets_no_lease() {
+fn a_primary_that_returns_before_its_replacement_is_committed_stays() {
     let mut scenario = Scenario::of(2, 1);
     scenario.orchestrator.note_gone(id(1));
     scenario.pass(1131);
     scenario.report(2, 1);
     assert_eq!(scenario.decide(), [scenario.promote(2)]);
-    // The promotion may already be in the log, and the next leader would not wait for a lease that is granted now.
-    assert_eq!(scenario.report(1, 1).lease, None);
-    assert_eq!(scenario.decide(), [scenario.promote(2)], "the report comes too late");
-    // The promotion failed, and no node can be promoted any more.
-    scenario.pass(2000);
     scenario.report(1, 1);
     assert_eq!(scenario.decide(), []);
-    assert_eq!(scenario.report(1, 1).lease, Some((SHARD, scenario.shard().epoch)));
 }
 
 #[test]
-fn a_restarted_primary_has_a_new_epoch_and_no_lease() {
-    let mut scenario = Scenario::of(2, 1);
+fn a_restarted_primary_has_a_new_epoch_and_is_replaced_by_the_replica_with_most_data() {
+    let mut scenario = Scenario::of(3, 2);
     scenario.pass(100);
-    scenario.report(2, 1);
-    let before = scenario.shard().epoch;
-    assert_eq!(scenario.report(1, 1).lease, Some((SHARD, before)));
-    assert_eq!(scenario.report(1, 2), ReportReply::default(), "it must register first");
-    scenario.make(TopologyChange::Join { node: id(1), number: None, facts: facts(1, 2) });
+    scenario.restart(1);
     assert_eq!(scenario.shard().epoch, scenario.index, "its earlier proposals are stale");
-    assert!(!scenario.shard().has_complete_copy(id(1)), "its data is lost");
-    assert_eq!(scenario.report(1, 2).lease, None);
-    assert_eq!(scenario.report(1, 1), ReportReply::default(), "reports of the previous process are ignored");
-    // There is no lease to wait for, beyond the first moments of a new leader.
-    scenario.pass(800);
-    scenario.report(2, 1);
-    scenario.apply_only(scenario.promote(2));
-    assert_eq!(scenario.report(2, 1).lease, Some((SHARD, scenario.index)));
-    assert_eq!(scenario.report(1, 2).lease, None);
+    assert!(!scenario.shard().has_valid_primary(), "its data is lost");
+    scenario.report_at(2, 1, Some(5));
+    assert_eq!(scenario.decide(), [], "a new leader waits for the first reports");
+    scenario.pass(501);
+    scenario.report_at(3, 1, Some(6));
+    scenario.apply_only(scenario.promote(3));
 }
 
 #[test]
@@ -275,7 +273,7 @@ fn without_a_complete_copy_the_node_with_most_data_is_promoted() {
     scenario.report_all(&[1, 2, 3]);
     [2, 3, 1].iter().for_each(|node| scenario.restart(*node));
     assert!(scenario.shard().lacks_complete_copy());
-    assert_eq!(scenario.report_at(1, 2, Some(0)).lease, None, "another node may have more data");
+    scenario.report_at(1, 2, Some(0));
     scenario.report_at(2, 2, Some(70));
     assert_eq!(scenario.decide(), [], "the third node has not reported its offset");
     scenario.report_at(3, 2, None);
@@ -288,8 +286,7 @@ fn without_a_complete_copy_the_node_with_most_data_is_promoted() {
     scenario.report_at(3, 2, Some(60));
     let epoch = scenario.shard().epoch;
     scenario.apply_only(TopologyChange::Promote { shard: SHARD, epoch, node: id(2), forced: false });
-    let epoch = scenario.shard().epoch;
-    assert_eq!(scenario.report_at(2, 2, Some(70)).lease, Some((SHARD, epoch)));
+    assert!(scenario.shard().has_valid_primary());
 }
 
 #[test]
@@ -304,7 +301,8 @@ fn without_a_complete_copy_a_later_epoch_counts_more_than_a_higher_offset() {
         scenario.pass(100);
         [2, 3, 1].iter().for_each(|node| scenario.restart(*node));
         for (node, (offset, stream_epoch)) in (1..).zip(streams) {
-            let (epoch, contact) = (scenario.topology.epoch(), Some(PrimaryContact::default()));
+            let epoch = scenario.topology.epoch();
+            let contact = PrimaryContact::default();
             let report =
                 NodeReport { node: id(node), incarnation: 2, epoch, offset: Some(offset), contact, stream_epoch };
             let sent = crate::bus::Message::Report { sent_us: 0, report: report.clone() };

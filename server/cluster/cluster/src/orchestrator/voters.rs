@@ -237,7 +237,7 @@ mod tests {
                         incarnation: 1,
                         epoch: self.topology.epoch(),
                         offset: Some(0),
-                        contact: None,
+                        contact: Default::default(),
                         stream_epoch: None,
                     };
                     self.orchestrator.handle_report(self.now, &self.topology, report);

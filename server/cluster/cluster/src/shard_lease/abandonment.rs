@@ -88,7 +88,7 @@ impl ShardLeases {
 
     /// What this node has to report to the leader. `None` if it is no voter, or no shard is quiet.
     pub fn quiet_shards(&self, now: Duration) -> Option<QuietShards> {
-        if !self.is_in_force || !self.voter_ids.contains(&self.me) {
+        if !self.view.voter_ids.contains(&self.me) {
             return None;
         }
         let topology = &self.view.topology;

@@ -3,7 +3,6 @@
 use super::{LeaseView, ShardLeases};
 use crate::id::{Id, ShardId};
 use crate::topology::{NodeEndpoint, NodeFacts, Topology, TopologyChange};
-use crate::version::marked_incarnation;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +31,7 @@ impl LeaseNetwork {
     /// All nodes know the topology, and none has asked yet.
     fn new() -> LeaseNetwork {
         let now = Duration::from_secs(10);
-        let incarnation = marked_incarnation(1);
+        let incarnation = 1;
         let nodes = ALL.iter().map(|node| (*node, ShardLeases::new(now, (id(*node), incarnation), false))).collect();
         let mut network = LeaseNetwork { now, topology: Topology::default(), nodes };
         network.commit(TopologyChange::FoundCluster { cluster: id(9), first: 0, replicas_wanted: 1 }, &[]);
@@ -61,7 +60,7 @@ impl LeaseNetwork {
     }
 
     fn view(&self) -> LeaseView {
-        LeaseView { topology: Arc::new(self.topology.clone()), voters: [3, 4, 5].into() }
+        LeaseView::new(Arc::new(self.topology.clone()), [3, 4, 5].into())
     }
 
     fn show(&mut self, node: u8, view: LeaseView) {
@@ -81,7 +80,7 @@ impl LeaseNetwork {
 
     /// Returns the new incarnation.
     fn restart(&mut self, node: u8) -> u64 {
-        let incarnation = marked_incarnation(2);
+        let incarnation = 2;
         self.nodes.insert(node, ShardLeases::new(self.now, (id(node), incarnation), true));
         incarnation
     }
@@ -183,30 +182,6 @@ fn a_voter_that_restarts_with_an_earlier_topology_does_not_revive_a_removed_prim
     network.restart(4);
     network.show(4, before);
     network.check(5000, &[&[2, 3], &[1, 4, 5]], Some(2));
-}
-
-#[test]
-fn a_lease_from_the_leader_waits_for_promises_to_the_predecessor() {
-    let mut network = LeaseNetwork::serving();
-    network.commit(join(6, 1), &[2, 3, 4, 5]);
-    network.promote_replica(&[2, 3, 4, 5]);
-    let lease = (network.epoch(), network.now + Duration::from_secs(60));
-    network.node(2).set_leader_lease(Some(lease));
-    network.check(500, &[ALL], Some(1));
-    network.check(2500, &[ALL], Some(2));
-}
-
-#[test]
-fn promises_wait_for_the_lease_that_the_predecessor_has_from_the_leader() {
-    let mut network = LeaseNetwork::serving();
-    network.commit(join(6, 1), ALL);
-    network.check(3000, &[ALL], None);
-    let lease = (network.epoch(), network.now + Duration::from_millis(800));
-    network.node(1).set_leader_lease(Some(lease));
-    network.commit(join(6, marked_incarnation(2)), &[2, 3, 4, 5]);
-    network.commit(TopologyChange::Forget { node: id(1), forced: true }, &[2, 3, 4, 5]);
-    network.check(500, &[ALL], Some(1));
-    network.check(2500, &[ALL], Some(2));
 }
 
 #[test]

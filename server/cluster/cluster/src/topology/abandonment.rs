@@ -78,11 +78,6 @@ impl Topology {
         self.abandonment.slots_total
     }
 
-    /// Whether the topology has anything about abandonment, which earlier versions cannot read.
-    pub fn uses_abandonment(&self) -> bool {
-        self.abandonment != AbandonmentState::default()
-    }
-
     pub(super) fn set_abandon_delay(&mut self, id: Id, incarnation: u64, after: Duration) -> Result<(), ChangeError> {
         let node = self.nodes.get(&id).ok_or(ChangeError::NoNode(id))?;
         ensure(node.facts.incarnation == incarnation, || ChangeError::DataDiscarded(id))?;

@@ -6,7 +6,6 @@ use super::{
 };
 use crate::id::{Id, ShardId};
 use crate::slot_ranges::SlotRanges;
-use crate::version::ProtocolVersion;
 use larder_wire::slot::Slot;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -76,11 +75,9 @@ pub enum TopologyChange {
     SuspendShard { shard: ShardId, epoch: u64 },
     /// Removes a shard in which no member serves in this epoch. Its slots become unowned, and their data is lost.
     AbandonShard { shard: ShardId, epoch: u64 },
-    /// Records that all nodes know this version of the protocol.
-    RaiseVersion { version: ProtocolVersion },
     /// Records the users in a node's configuration, and sets those that it has edited. It is refused unless
-    /// [`Topology::users_digest`] is still the one that the edits were computed from. Entries of version 8 have none.
-    ConfigureUsers { node: Id, configured: UserRules, edits: UserRules, users_digest: Option<u64> },
+    /// [`Topology::users_digest`] is still the one that the edits were computed from.
+    ConfigureUsers { node: Id, configured: UserRules, edits: UserRules, users_digest: u64 },
 }
 
 /// Why a change was rejected.
@@ -148,19 +145,6 @@ pub enum ChangeError {
 }
 
 impl TopologyChange {
-    /// Whether an operator places nodes or slots with it. Earlier versions of Larder cannot read such a change.
-    pub fn is_manual(&self) -> bool {
-        matches!(
-            self,
-            TopologyChange::Meet { .. }
-                | TopologyChange::PlaceSlots { .. }
-                | TopologyChange::ReleaseSlots { .. }
-                | TopologyChange::Replicate { .. }
-                | TopologyChange::PlaceAutomatically
-                | TopologyChange::PlaceManually
-        )
-    }
-
     /// Whether the change may give an owner to slots that have none.
     pub fn assigns_slots(&self) -> bool {
         matches!(self, TopologyChange::Assign { .. } | TopologyChange::Meet { .. } | TopologyChange::PlaceSlots { .. })
@@ -239,10 +223,6 @@ impl Topology {
             }
             TopologyChange::SuspendShard { shard, epoch } => self.suspend_shard(index, *shard, *epoch)?,
             TopologyChange::AbandonShard { shard, epoch } => self.abandon_shard(index, *shard, *epoch)?,
-            TopologyChange::RaiseVersion { version } => {
-                ensure(*version > self.version().max(ProtocolVersion::MARKED_MAX), || ChangeError::NoChange)?;
-                self.version = Some(*version);
-            }
         }
         self.abandonment.prune(&self.nodes);
         self.shards.values_mut().filter(|shard| shard.has_quorum()).for_each(|shard| shard.eligible.clear());

@@ -10,69 +10,33 @@ use super::{
 use crate::codec::{ByteReader, ByteWriter, DecodeError};
 use crate::id::{Id, ShardId};
 use crate::slot_ranges::SlotRanges;
-use crate::version::ProtocolVersion;
 use larder_wire::slot::{SLOTS, Slot};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The version of the encoding. A node that does not know it stops, as it could not
-/// follow the topology of the others.
-const VERSION: u8 = 9;
+/// The version in which changes and topologies are written.
+const VERSION: u8 = 10;
 
-/// The version without manual placement. It is still written where it suffices, so that nodes with an earlier version
-/// can be in the same cluster.
+// The versions that stored logs may have. Each is named by what the next one adds.
 const VERSION_WITHOUT_MANUAL: u8 = 2;
-
-/// The version without users. It is written where there are none, for the same reason.
 const VERSION_WITHOUT_USERS: u8 = 3;
-
-/// The version without ports for TLS, likewise.
 const VERSION_WITHOUT_TLS: u8 = 4;
-
-/// The version without `cluster-abandon-after`, likewise.
 const VERSION_WITHOUT_ABANDONMENT: u8 = 5;
-
-/// The version without a [`ProtocolVersion`], likewise.
-const VERSION_WITHOUT_PROTOCOL: u8 = 6;
-
-/// The version without the users of configurations, likewise.
-const VERSION_WITHOUT_CONFIGURATIONS: u8 = 7;
-
-/// The version without the log of edited users.
-const VERSION_WITHOUT_EDIT_LOG: u8 = 8;
+const VERSION_WITHOUT_CONFIGURATIONS: u8 = 6;
 
 const WRONG_SLOT: DecodeError = DecodeError::Invalid("invalid slot number");
-
-/// The earliest version that has a change.
-fn version_of(change: &TopologyChange) -> u8 {
-    match change {
-        TopologyChange::Join { facts, .. } | TopologyChange::Meet { facts, .. } if facts.client_ports.is_some() => {
-            VERSION_WITHOUT_ABANDONMENT
-        }
-        TopologyChange::SetAbandonDelay { .. }
-        | TopologyChange::SuspendShard { .. }
-        | TopologyChange::AbandonShard { .. } => VERSION_WITHOUT_PROTOCOL,
-        TopologyChange::RaiseVersion { .. } => VERSION_WITHOUT_CONFIGURATIONS,
-        TopologyChange::ConfigureUsers { users_digest: Some(_), .. } => VERSION,
-        TopologyChange::ConfigureUsers { .. } => VERSION_WITHOUT_EDIT_LOG,
-        TopologyChange::SetUser { .. } => VERSION_WITHOUT_TLS,
-        change if change.is_manual() => VERSION_WITHOUT_USERS,
-        _ => VERSION_WITHOUT_MANUAL,
-    }
-}
 
 /// Encodes a change.
 pub fn encode_change(change: &TopologyChange) -> Vec<u8> {
     let mut to = ByteWriter::default();
-    let version = version_of(change);
-    to.byte(version);
+    to.byte(VERSION);
     match change {
         TopologyChange::FoundCluster { cluster, first, replicas_wanted } => {
             to.byte(0).id(cluster).number(*first).byte(*replicas_wanted);
         }
         TopologyChange::Join { node, number, facts } => {
             to.byte(1).id(node).number(number.unwrap_or(0));
-            write_facts(&mut to, facts, version);
+            write_facts(&mut to, facts);
         }
         TopologyChange::NewShard { primary, replicas } => {
             to.byte(2).id(primary).list(replicas.iter(), |to, id| {
@@ -119,7 +83,7 @@ pub fn encode_change(change: &TopologyChange) -> Vec<u8> {
             }
         }
         TopologyChange::Meet { node, facts, slots } => {
-            write_facts(to.byte(17).id(node), facts, version);
+            write_facts(to.byte(17).id(node), facts);
             write_ranges(&mut to, slots);
         }
         TopologyChange::PlaceSlots { slots, primary, may_move } => {
@@ -147,15 +111,10 @@ pub fn encode_change(change: &TopologyChange) -> Vec<u8> {
         TopologyChange::AbandonShard { shard, epoch } => {
             to.byte(26).number(shard.0.into()).number(*epoch);
         }
-        TopologyChange::RaiseVersion { version } => {
-            to.byte(27).number(version.0.into());
-        }
         TopologyChange::ConfigureUsers { node, configured, edits, users_digest } => {
             write_users(to.byte(28).id(node), configured);
             write_users(&mut to, edits);
-            if let Some(digest) = users_digest {
-                to.number(*digest);
-            }
+            to.number(*users_digest);
         }
     }
     to.0
@@ -226,12 +185,11 @@ pub fn decode_change(bytes: &[u8]) -> Result<TopologyChange, DecodeError> {
         }
         25 => TopologyChange::SuspendShard { shard: read_shard(from)?, epoch: from.number()? },
         26 => TopologyChange::AbandonShard { shard: read_shard(from)?, epoch: from.number()? },
-        27 => TopologyChange::RaiseVersion { version: ProtocolVersion(from.small()?) },
         28 => TopologyChange::ConfigureUsers {
             node: from.id()?,
             configured: read_users(from)?,
             edits: read_users(from)?,
-            users_digest: if version > VERSION_WITHOUT_EDIT_LOG { Some(from.number()?) } else { None },
+            users_digest: from.number()?,
         },
         _ => return Err(DecodeError::Invalid("unknown type of change")),
     };
@@ -243,16 +201,7 @@ impl Topology {
     /// Encodes the whole topology.
     pub fn encode(&self) -> Vec<u8> {
         let mut to = ByteWriter::default();
-        let version = match (self.users.is_empty(), self.has_manual_placement()) {
-            _ if !self.user_configurations.is_empty() => VERSION,
-            _ if self.version.is_some() => VERSION_WITHOUT_CONFIGURATIONS,
-            _ if self.uses_abandonment() => VERSION_WITHOUT_PROTOCOL,
-            _ if self.nodes.values().any(|node| node.facts.client_ports.is_some()) => VERSION_WITHOUT_ABANDONMENT,
-            (false, _) => VERSION_WITHOUT_TLS,
-            (true, true) => VERSION_WITHOUT_USERS,
-            (true, false) => VERSION_WITHOUT_MANUAL,
-        };
-        to.byte(version);
+        to.byte(VERSION);
         to.flag(self.cluster.is_some()).id(&self.cluster.unwrap_or(Id::new([0; 20])));
         to.number(self.epoch)
             .number(self.first_nodes)
@@ -262,7 +211,7 @@ impl Topology {
         to.list(self.nodes.iter(), |to, (id, node)| {
             to.id(id).number(node.number).flag(node.is_leaving).number(node.shard.map_or(0, |shard| shard.0.into()));
             to.number(node.data_epoch);
-            write_facts(to, &node.facts, version);
+            write_facts(to, &node.facts);
         });
         to.list(self.shards.iter(), |to, (id, shard)| {
             to.number(id.0.into()).number(shard.epoch).id(&shard.primary);
@@ -284,32 +233,20 @@ impl Topology {
         to.list(self.rules.iter(), |to, (prefix, fields)| {
             to.text(prefix).text(fields);
         });
-        if version > VERSION_WITHOUT_MANUAL {
-            write_ranges(to.number(self.released_at), &self.manual_slots);
-            let manual: Vec<&Id> = self.nodes.iter().filter(|(_, node)| node.is_manual).map(|(id, _)| id).collect();
-            to.list(manual.into_iter(), |to, id| {
-                to.id(id);
+        write_ranges(to.number(self.released_at), &self.manual_slots);
+        let manual: Vec<&Id> = self.nodes.iter().filter(|(_, node)| node.is_manual).map(|(id, _)| id).collect();
+        to.list(manual.into_iter(), |to, id| {
+            to.id(id);
+        });
+        write_users(&mut to, &self.users);
+        self.abandonment.write(&mut to);
+        to.list(self.user_configurations.iter(), |to, (users, nodes)| {
+            write_users(to, users);
+            to.list(nodes.iter(), |to, (id, position)| {
+                to.id(id).number(*position);
             });
-        }
-        if version > VERSION_WITHOUT_USERS {
-            write_users(&mut to, &self.users);
-        }
-        if version > VERSION_WITHOUT_ABANDONMENT {
-            self.abandonment.write(&mut to);
-        }
-        if version > VERSION_WITHOUT_CONFIGURATIONS {
-            to.list(self.user_configurations.iter(), |to, (users, nodes)| {
-                write_users(to, users);
-                to.list(nodes.iter(), |to, (id, position)| {
-                    to.id(id).number(*position);
-                });
-            });
-            self.edit_log.write(&mut to);
-            to.flag(self.version.is_some());
-        }
-        if let Some(protocol) = self.version {
-            to.number(protocol.0.into());
-        }
+        });
+        self.edit_log.write(&mut to);
         to.0
     }
 
@@ -363,23 +300,14 @@ impl Topology {
         if version > VERSION_WITHOUT_ABANDONMENT {
             topology.abandonment = AbandonmentState::read(from)?;
         }
-        let mut has_protocol = version > VERSION_WITHOUT_PROTOCOL;
         if version > VERSION_WITHOUT_CONFIGURATIONS {
             let configurations = from.list(NODES_MAX, |from| {
                 let users = read_users(from)?;
-                let nodes = from.list(NODES_MAX, |from| {
-                    Ok((from.id()?, if version > VERSION_WITHOUT_EDIT_LOG { from.number()? } else { 0 }))
-                });
+                let nodes = from.list(NODES_MAX, |from| Ok((from.id()?, from.number()?)));
                 Ok((users, nodes?.into_iter().collect()))
             });
             topology.user_configurations = configurations?.into_iter().collect();
-            if version > VERSION_WITHOUT_EDIT_LOG {
-                topology.edit_log = EditLog::read(from)?;
-            }
-            has_protocol = from.flag()?;
-        }
-        if has_protocol {
-            topology.version = Some(ProtocolVersion(from.small()?));
+            topology.edit_log = EditLog::read(from)?;
         }
         from.end()?;
         Ok(topology)
@@ -388,19 +316,17 @@ impl Topology {
 
 fn check_version(from: &mut ByteReader<'_>) -> Result<u8, DecodeError> {
     match from.byte()? {
-        version @ VERSION_WITHOUT_MANUAL..=VERSION => Ok(version),
+        version @ (VERSION_WITHOUT_MANUAL..=VERSION_WITHOUT_CONFIGURATIONS | VERSION) => Ok(version),
         found => Err(DecodeError::Version { found, known: VERSION }),
     }
 }
 
-fn write_facts(to: &mut ByteWriter, facts: &NodeFacts, version: u8) {
+fn write_facts(to: &mut ByteWriter, facts: &NodeFacts) {
     let NodeFacts { address, incarnation, is_witness, weight, zone, client_ports } = facts;
     to.text(&address.host).number(address.port.into()).number(address.bus_port.into());
     to.number(*incarnation).flag(*is_witness).number((*weight).into()).text(zone);
-    if version > VERSION_WITHOUT_TLS {
-        let (plain, tls) = client_ports.map_or((0, 0), |ports| (ports.plain.unwrap_or(0), ports.tls));
-        to.number(plain.into()).number(tls.into());
-    }
+    let (plain, tls) = client_ports.map_or((0, 0), |ports| (ports.plain.unwrap_or(0), ports.tls));
+    to.number(plain.into()).number(tls.into());
 }
 
 fn read_facts(from: &mut ByteReader<'_>, version: u8) -> Result<NodeFacts, DecodeError> {

@@ -7,30 +7,9 @@ use super::change::{ChangeError, check_facts, ensure};
 use super::{NODES_MAX, NodeFacts, SlotMove, Topology, TopologyChange};
 use crate::id::{Id, ShardId};
 use crate::slot_ranges::SlotRanges;
-use crate::version::ProtocolVersion;
 use larder_wire::slot::Slot;
 
 impl Topology {
-    /// The node that could not follow the log after this change, because it runs an earlier version of Larder.
-    pub fn outdated_node(&self, change: &TopologyChange) -> Option<Id> {
-        let is_outdated =
-            |facts: &NodeFacts| ProtocolVersion::marked_in(facts.incarnation) < ProtocolVersion::MANUAL_PLACEMENT;
-        match change {
-            TopologyChange::Join { node, facts, .. } if self.has_manual_placement() => {
-                is_outdated(facts).then_some(*node)
-            }
-            change if change.is_manual() => {
-                self.nodes.iter().find(|(_, node)| is_outdated(&node.facts)).map(|(id, _)| *id)
-            }
-            _ => None,
-        }
-    }
-
-    /// Whether an operator has ever placed anything.
-    pub(super) fn has_manual_placement(&self) -> bool {
-        self.released_at > 0 || !self.manual_slots.is_empty() || self.nodes.values().any(|node| node.is_manual)
-    }
-
     /// Whether the cluster has one node, which an operator has not given any slot yet.
     pub(super) fn is_unused(&self) -> bool {
         self.nodes.len() == 1 && !self.manual_slots.is_empty() && self.slots.owners().iter().all(Option::is_none)

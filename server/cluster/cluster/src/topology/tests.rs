@@ -72,7 +72,7 @@ fn edits_of_users_that_have_changed_meanwhile_are_refused() {
     let mut log = Log::of_two_shards();
     let configure = |node: u8, rules: &str, topology: &Topology| {
         let edits = UserRules::from([("app".to_owned(), rules.to_owned())]);
-        let users_digest = Some(topology.users_digest());
+        let users_digest = topology.users_digest();
         TopologyChange::ConfigureUsers { node: id(node), configured: edits.clone(), edits, users_digest }
     };
     let late = configure(2, "on #old ~new", &log.0);
@@ -409,7 +409,7 @@ fn changes() -> impl Strategy<Value = TopologyChange> {
         ("[a-c]:", prop::option::of("lease (on|off)"))
             .prop_map(|(prefix, fields)| TopologyChange::SetRule { prefix, fields }),
         ("[a-c]", "[a-c]{0,2}").prop_map(|(name, rules)| TopologyChange::SetUser { name, rules }),
-        (node(), prop::collection::btree_map("[a-c]", "[a-c]{0,2}", 0..3), any::<Option<u64>>()).prop_map(
+        (node(), prop::collection::btree_map("[a-c]", "[a-c]{0,2}", 0..3), any::<u64>()).prop_map(
             |(node, edits, users_digest)| TopologyChange::ConfigureUsers {
                 node,
                 configured: edits.clone(),
@@ -528,19 +528,17 @@ proptest! {
 #[test]
 fn a_newer_version_is_reported() {
     let mut bytes = encode_change(&join(1));
-    assert_eq!(bytes[0], 2, "nodes of the previous version can read changes that they know");
-    bytes[0] = 10;
+    bytes[0] = 11;
     let error = decode_change(&bytes).unwrap_err().to_string();
-    assert_eq!(error, "it has version 10, but this node only knows versions up to 9: upgrade this node");
+    assert_eq!(error, "it has format 11, which this version of Larder cannot read (it writes format 10)");
 }
 
 #[test]
-fn only_nodes_with_tls_change_the_encoding() {
+fn facts_are_read_with_and_without_ports_for_tls() {
     let plain = [&[2, 1][..], &[1; 20], b"\0\x0810.0.0.1\xeb\x31\xfb\x7f\x01\0\x64\x01a"].concat();
-    assert_eq!(encode_change(&join(1)), plain);
+    assert_eq!(decode_change(&plain), Ok(join(1)), "the format of stored logs");
     let mut log = Log::founded();
     log.make(join(1));
-    assert_eq!(log.0.encode()[0], 2);
     for (number, plain) in [(2, None), (3, Some(7000))] {
         let facts = NodeFacts { client_ports: Some(ClientPorts { plain, tls: 6379 }), ..facts() };
         let meet = TopologyChange::Meet { node: id(number), facts: facts.clone(), slots: ranges(1, 2) };

@@ -66,12 +66,12 @@ impl Topology {
         node: Id,
         configured: &UserRules,
         edits: &UserRules,
-        users_digest: Option<u64>,
+        users_digest: u64,
     ) -> Result<(), ChangeError> {
         ensure(self.nodes.contains_key(&node), || ChangeError::NoNode(node))?;
         // A repeated request must not undo a change that came after the first.
         ensure(self.configured_users(node) != Some(configured), || ChangeError::NoChange)?;
-        let is_current = users_digest.is_none_or(|digest| digest == self.users_digest());
+        let is_current = users_digest == self.users_digest();
         ensure(is_current, || ChangeError::User("the users have changed meanwhile; try again"))?;
         self.set_users(edits)?;
         let known = self.edits_known_since(Some(node));

@@ -4,7 +4,6 @@ use super::waits::{self, LeaseWait, block_on_values, may_wait, wait_budget_ms};
 use super::write::{history_hash, with_lease};
 use super::{Args, Ctx, ErrorReply, Outcome, Reply, entry_state, freshness, habits, purges};
 use larder_base::cache_meta::CacheMeta;
-use larder_cluster::version::ProtocolVersion;
 use larder_engine::cache::Rules;
 use larder_engine::context::REPLIED;
 use larder_engine::key_watchers::WaitCycle;
@@ -154,10 +153,6 @@ pub fn read_hash(cx: &mut Ctx<'_>, key: Key<'_>, mut reply: impl FnMut(&mut Repl
 /// Lets an `MGET` wait for those of its keys that other clients are loading. It takes no lease before, so two commands
 /// never wait for each other. `None` if it can be answered now.
 fn wait_for_many(cx: &mut Ctx<'_>, keys: &[Key<'_>]) -> Option<Outcome> {
-    // A node of an earlier version would not end the wait.
-    if cx.session.is_forwarder() && cx.engine.cluster.view().topology.version() < ProtocolVersion::LEASE_CONTRACT {
-        return None;
-    }
     // A read that resumes after a lease cannot go on to wait for an origin.
     if keys.iter().any(|key| cx.engine.features.loads(cx.session.db, key.bytes)) {
         return None;

@@ -158,7 +158,7 @@ pub fn set_rule(cx: &mut Ctx<'_>, prefix: &[u8], fields: Option<String>, reply: 
 /// Requests changes of users on the command's first run, and waits until this node has them, which `is_done` tells.
 /// Returns the wait, or `None` when it is over.
 ///
-/// Each user is an entry of its own in the log, as earlier versions read no other.
+/// Each user is an entry of its own in the log.
 pub fn set_users(
     cx: &mut Ctx<'_>,
     is_done: bool,

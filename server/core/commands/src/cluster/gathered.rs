@@ -11,7 +11,7 @@ use larder_store::{Eviction, Key, NewValue, Store, StoreOptions, StripeSet};
 pub const RUNON: Command = Command {
     name: "RUNON",
     run: run_on,
-    summary: "Runs a command that only reads on dumped values of its keys. Used internally by cluster nodes.",
+    summary: "Runs a command that only reads on dumped values of its keys.",
     complexity: "O(N) for values of N bytes, and that of the command",
     args: &[int("numkeys"), text("word").many()],
     flags: Flags::STALE.union(Flags::LOADING).union(Flags::SKIP_MONITOR),

@@ -14,7 +14,7 @@ use larder_types::zset::ZSet;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// The defaults of a subcommand that only other nodes send.
-pub const INTERNAL: Command = Command { since: SINCE_LARDER, ..ROW };
+pub const INTERNAL: Command = Command { since: SINCE_LARDER, is_internal: true, ..ROW };
 
 /// Refuses a command that only runs on a connection from another node.
 pub fn require_forwarder(cx: &Ctx<'_>) -> Result<ForwardedClients, ErrorReply> {
@@ -99,9 +99,8 @@ pub fn resend(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
 
 /// `CLUSTER REJOIN ticket`: the next command repeats a [polled read](larder_engine::session::PolledReads).
 pub fn rejoin(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
-    let clients = require_forwarder(cx)?;
+    require_forwarder(cx)?;
     let ticket = args.int()?;
-    cx.session.kind = SessionKind::Forwarder(ForwardedClients { returns_tickets: true, ..clients });
     if let Some(polled) = &mut cx.session.polled_reads {
         polled.rejoin(ticket as u64);
     }

@@ -21,7 +21,7 @@ const RELAYS: Command = Command {
 pub const DELIVER: Command = Command {
     name: "DELIVER",
     run: deliver,
-    summary: "Delivers a message that was published on another node. Used internally by cluster nodes.",
+    summary: "Delivers a message that was published on another node.",
     args: &[text("channel"), text("message"), token("shard", "SHARD").optional()],
     flags: RELAYS.flags.union(Flags::ALLOW_BUSY).union(Flags::PASSES_LONG_RUN),
     ..RELAYS
@@ -39,7 +39,7 @@ fn deliver(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
 pub const RELAY: Command = Command {
     name: "RELAY",
     run: relay,
-    summary: "Sets how many clients of another node have a subscription. Used internally by cluster nodes.",
+    summary: "Sets how many clients of another node have a subscription.",
     args: &[block("subscription", &[text("kind"), text("name"), int("count")]).optional()],
     flags: RELAYS.flags.union(Flags::ALLOW_BUSY).union(Flags::PASSES_LONG_RUN),
     ..RELAYS
@@ -62,7 +62,7 @@ fn relay(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
 pub const RELAYEVENTS: Command = Command {
     name: "RELAYEVENTS",
     run: relay_events,
-    summary: "Compares the selected keyspace events with those of another node. Used internally by cluster nodes.",
+    summary: "Compares the selected keyspace events with those of another node.",
     args: &[text("events")],
     ..RELAYS
 };
@@ -78,7 +78,7 @@ fn relay_events(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
 pub const RELAYTRACKING: Command = Command {
     name: "RELAYTRACKING",
     run: relay_tracking,
-    summary: "Turns tracking on for the client of another node. Used internally by cluster nodes.",
+    summary: "Turns tracking on for the client of another node.",
     args: &[text("username"), text("option").many().optional()],
     ..RELAYS
 };

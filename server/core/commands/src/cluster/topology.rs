@@ -16,8 +16,7 @@ pub fn topology(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
     REPLIED
 }
 
-/// The reply of `CLUSTER TOPOLOGY`. Older versions of `larder cluster` search its text, so it must be sent without
-/// spaces, and `id` must be the first member of a node.
+/// The reply of `CLUSTER TOPOLOGY`.
 pub fn topology_json(engine: &Engine, view: &ClusterView) -> Value {
     let peers = engine.cluster.peers();
     let availability = Availability::of(&engine.cluster, view);

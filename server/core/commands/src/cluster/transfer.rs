@@ -28,7 +28,7 @@ const OUTDATED: ErrorReply = ErrorReply::text("TRYAGAIN The destination may have
 pub const WATCH: Command = Command {
     name: "WATCH",
     run: watch,
-    summary: "Notices writes to the destination of a RENAME or COPY from another shard. Used internally by cluster nodes.",
+    summary: "Notices writes to the destination of a RENAME or COPY from another shard.",
     args: &[key("key", KeyAccess::Read), text("token")],
     operation: KeyOperation::Bookkeeping,
     ..INTERNAL
@@ -45,7 +45,7 @@ fn watch(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
 pub const EXPORT: Command = Command {
     name: "EXPORT",
     run: export,
-    summary: "Returns a key for a COPY to another shard. Used internally by cluster nodes.",
+    summary: "Returns a key for a COPY to another shard.",
     args: &[key("key", KeyAccess::Read)],
     ..STEP
 };
@@ -63,7 +63,7 @@ fn export(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
 pub const HOLD: Command = Command {
     name: "HOLD",
     run: hold,
-    summary: "Returns a key for a RENAME to another shard, and delays writes to it. Used internally by cluster nodes.",
+    summary: "Returns a key for a RENAME to another shard, and delays writes to it.",
     args: &[key("key", KeyAccess::Update), text("token")],
     flags: WRITES,
     operation: KeyOperation::Bookkeeping,
@@ -103,7 +103,7 @@ fn reply_key(cx: &mut Ctx<'_>, key: Key<'_>) {
 pub const UNHOLD: Command = Command {
     name: "UNHOLD",
     run: unhold,
-    summary: "Ends a CLUSTER HOLD or CLUSTER WATCH. Used internally by cluster nodes.",
+    summary: "Ends a CLUSTER HOLD or CLUSTER WATCH.",
     args: &[text("key"), text("token")],
     reach: Some(Reach::ThisNode),
     ..INTERNAL
@@ -119,7 +119,7 @@ fn unhold(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
 pub const PLACE: Command = Command {
     name: "PLACE",
     run: place,
-    summary: "Stores a key from another shard, unless it has an unexpected value. Used internally by cluster nodes.",
+    summary: "Stores a key from another shard, unless it has an unexpected value.",
     args: &[
         key("key", KeyAccess::Write),
         one_of("command", &[token("rename", "RENAME"), token("copy", "COPY")]),
@@ -186,7 +186,7 @@ fn place(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
 pub const CONFIRM: Command = Command {
     name: "CONFIRM",
     run: confirm,
-    summary: "Repeats the reply of CLUSTER PLACE once the replicas have its copy. Used internally by cluster nodes.",
+    summary: "Repeats the reply of CLUSTER PLACE once the replicas have its copy.",
     flags: Flags::AWAITS_REPLICAS,
     ..WATCH
 };
@@ -200,12 +200,8 @@ fn confirm(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     REPLIED
 }
 
-pub const RENEW: Command = Command {
-    name: "RENEW",
-    run: renew,
-    summary: "Extends a CLUSTER HOLD that no write has ended. Used internally by cluster nodes.",
-    ..UNHOLD
-};
+pub const RENEW: Command =
+    Command { name: "RENEW", run: renew, summary: "Extends a CLUSTER HOLD that no write has ended.", ..UNHOLD };
 
 fn renew(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     require_forwarder(cx)?;
@@ -217,7 +213,7 @@ fn renew(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
 pub const REMOVE: Command = Command {
     name: "REMOVE",
     run: remove,
-    summary: "Deletes the source or the copy of a RENAME, unless it has been written since. Used internally by cluster nodes.",
+    summary: "Deletes the source or the copy of a RENAME, unless it has been written since.",
     args: &[key("key", KeyAccess::Delete), text("token"), text("digest"), token("copy", "COPY").optional()],
     flags: WRITES,
     operation: KeyOperation::Delete,

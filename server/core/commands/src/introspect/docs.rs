@@ -35,8 +35,8 @@ pub fn write(reply: &mut Reply, info: &CommandInfo) {
     }
     if !info.subcommands.is_empty() {
         reply.text("subcommands");
-        reply.map(info.subcommands.len());
-        for sub in &info.subcommands {
+        reply.map(info.documented_subcommands().count());
+        for sub in info.documented_subcommands() {
             reply.text(&sub.name);
             write(reply, sub);
         }

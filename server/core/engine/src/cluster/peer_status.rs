@@ -142,15 +142,14 @@ impl<'a> Availability<'a> {
         is_running && shard.has_valid_primary() && self.can_renew_lease(shard)
     }
 
-    /// Whether those who grant the lease of another node are reachable: the members of its shard, or most voters. With
-    /// nodes of earlier versions, only a leader grants leases.
+    /// Whether those who grant the lease of another node are reachable: the members of its shard, or most voters.
     fn can_renew_lease(&self, shard: &Shard) -> bool {
         if self.control.leadership != Leadership::Lost {
             return true;
         }
         let needs_voters = self.view.topology.abandon_delay_of(shard.primary).is_some()
             || !shard.members().all(|id| self.health(id).is_up());
-        self.view.topology.has_shard_leases() && (!needs_voters || self.has_majority())
+        !needs_voters || self.has_majority()
     }
 
     /// Whether a node is a primary that has failed, and neither a failover nor a quick restart can be expected. `now_ms` is

@@ -16,7 +16,6 @@ use crate::clock::Clock;
 use larder_cluster::announced_ports::PortDirectory;
 use larder_cluster::id::{Id, ShardId};
 use larder_cluster::topology::{Shard, Topology, TopologyChange};
-use larder_cluster::version::{ProtocolVersion, marked_incarnation};
 use larder_config::{NamedVariants, Routing};
 use larder_request::error_reply::ErrorReply;
 use larder_wire::slot::{SLOTS, Slot};
@@ -58,7 +57,6 @@ pub struct Cluster {
     pub ports: Mutex<PortDirectory>,
     pub bus: BusStats,
     control_status: Mutex<ControlStatus>,
-    has_direct_messages: AtomicBool,
     /// The cached replies to `CLUSTER SLOTS` for RESP2 and RESP3, without and with TLS.
     cached_slots_reply: [Mutex<Option<Arc<[u8]>>>; 4],
     pub(super) leaving: DepartureState,
@@ -277,7 +275,6 @@ impl Cluster {
             ports: Mutex::default(),
             bus: BusStats::default(),
             control_status: Mutex::default(),
-            has_direct_messages: AtomicBool::new(false),
             cached_slots_reply: Default::default(),
             leaving: DepartureState::default(),
             is_handing_over: AtomicBool::new(false),
@@ -447,16 +444,6 @@ impl Cluster {
         *self.control_status.lock() = status;
     }
 
-    /// Sets the lowest version that the members run, as the leader has reported it.
-    pub fn set_running_version(&self, version: Option<ProtocolVersion>) {
-        self.has_direct_messages.store(version >= Some(ProtocolVersion::DIRECT_MESSAGES), Relaxed);
-    }
-
-    /// Whether all nodes are known to take `CLUSTER DELIVER`.
-    pub fn has_direct_messages(&self) -> bool {
-        self.has_direct_messages.load(Relaxed)
-    }
-
     pub fn control_status(&self) -> ControlStatus {
         self.control_status.lock().clone()
     }
@@ -540,7 +527,7 @@ impl Cluster {
 /// A random number that is unique in practice.
 fn random_incarnation() -> u64 {
     use std::hash::{BuildHasher, Hasher};
-    marked_incarnation(std::hash::RandomState::new().build_hasher().finish())
+    std::hash::RandomState::new().build_hasher().finish()
 }
 
 fn healths(peers: &PeerStatuses) -> Vec<(Id, Health)> {

@@ -244,15 +244,9 @@ impl Transfer {
     }
 }
 
-/// Ends the command with a node's error. Nodes up to `3ac0d07` do not know the steps, so their clients get the error of then.
+/// Ends the command with a node's error.
 fn fail(reply: &[u8]) -> NextStep {
-    NextStep::Finish(if reply.starts_with(b"-ERR unknown subcommand") {
-        encoded_error(&ErrorReply::CrossNode)
-    } else if reply.starts_with(b"-") {
-        reply.to_vec()
-    } else {
-        UNEXPECTED_REPLY.to_vec()
-    })
+    NextStep::Finish(if reply.starts_with(b"-") { reply.to_vec() } else { UNEXPECTED_REPLY.to_vec() })
 }
 
 impl Steps for Transfer {

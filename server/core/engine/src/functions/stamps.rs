@@ -15,7 +15,7 @@ const DELETED_NAME_LEN_MAX: usize = 1024;
 /// The last change of a library.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stamp {
-    /// 0 if the time is unknown, as for the libraries of earlier versions.
+    /// 0 if the time is unknown, as for libraries from a file without stamps.
     pub unix_ms: u64,
     pub is_deletion: bool,
 }
@@ -98,7 +98,7 @@ impl StampedLibraries {
         later
     }
 
-    /// A stamp counts only if it agrees with the libraries: nodes of earlier versions change them without stamps.
+    /// A stamp counts only if it agrees with the libraries: a stream or file of Redis changes them without stamps.
     fn last_change(&self, name: &[u8]) -> Option<Stamp> {
         let is_loaded = self.codes.contains_key(name);
         match self.stamps.get(name) {

@@ -1,6 +1,6 @@
 //! The misses that a replica reports to its primary, where the client will store what it has loaded.
 //!
-//! Each is a pair `MISS DB:KEY` at the end of a `REPLCONF ACK`, which other servers and earlier versions ignore.
+//! Each is a pair `MISS DB:KEY` at the end of a `REPLCONF ACK`, which other servers ignore.
 
 use larder_base::number::parse_i64;
 use parking_lot::Mutex;

@@ -130,7 +130,7 @@ pub struct AwaitedInflow {
 }
 
 impl Inflow {
-    /// The option at the end of `REPLCONF ACK`. Other servers and earlier versions ignore it.
+    /// The option at the end of `REPLCONF ACK`. Other servers ignore it.
     pub const READERS: &[u8] = b"READERS";
 
     pub fn note_reader(&self, now_ms: u64) {

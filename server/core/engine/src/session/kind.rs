@@ -54,8 +54,6 @@ pub struct ForwardedClients {
     /// The most bytes of one reply that they may get. 0 means no limit.
     pub reply_bytes_max: u64,
     pub after_interruption: AfterInterruption,
-    /// Whether the node has sent `CLUSTER REJOIN`, which earlier builds lack.
-    pub returns_tickets: bool,
 }
 
 /// What becomes of a connection's commands after this node has held or refused one, for example for lack of its lease.

@@ -7,8 +7,6 @@ use std::sync::Arc;
 
 /// The most loads that a connection keeps for the reads of another node.
 const POLLED_MAX: usize = 100_000;
-/// The same until that node has returned a ticket. An earlier build never does, so its results would only take memory.
-const UNCLAIMED_MAX: usize = 32;
 /// After this time without a request, the other node has given a read up.
 const POLLED_IDLE_MS: u64 = 2000;
 
@@ -42,10 +40,9 @@ pub struct PolledReads {
 
 impl PolledReads {
     /// Keeps the loads of the current command, if there is room.
-    pub fn suspend(&mut self, ticket: u64, returns_tickets: bool, now_ms: u64) {
-        let has_room = self.load_count < if returns_tickets { POLLED_MAX } else { UNCLAIMED_MAX };
+    pub fn suspend(&mut self, ticket: u64, now_ms: u64) {
         if let Some(joined) = self.current.take()
-            && has_room
+            && self.load_count < POLLED_MAX
         {
             self.load_count += joined.by_key.len();
             self.by_ticket.insert(ticket, (joined, now_ms));
@@ -75,32 +72,12 @@ impl PolledReads {
 mod tests {
     use super::*;
 
-    struct Load;
-
-    impl Awaited for Load {
-        fn is_pending(&self, _: u64) -> bool {
-            true
-        }
-    }
-
-    #[test]
-    fn few_loads_are_kept_for_a_node_that_returns_no_tickets() {
-        for (returns_tickets, kept) in [(false, UNCLAIMED_MAX), (true, 1000)] {
-            let mut polled = PolledReads::default();
-            for ticket in 0..1000 {
-                polled.current.get_or_insert_default().by_key.insert(Box::default(), Arc::new(Load));
-                polled.suspend(ticket, returns_tickets, 0);
-            }
-            assert_eq!(polled.by_ticket.len(), kept);
-        }
-    }
-
     #[test]
     fn a_ticket_applies_once_to_the_next_command_and_expires() {
         let mut polled = PolledReads::default();
         for ticket in [1, 2] {
             polled.current = Some(JoinedLoads { since_ms: ticket, ..JoinedLoads::default() });
-            polled.suspend(ticket, true, 0);
+            polled.suspend(ticket, 0);
             assert!(polled.end_command(0) && polled.current.is_none());
         }
         for (ticket, expected) in [(3, None), (2, Some(2)), (2, None)] {

@@ -12,7 +12,7 @@ use larder_types::hash::Hash;
 use larder_types::object::{CollectionType, Object};
 use larder_types::stream::{PendingEntry, Stream, StreamCounters, StreamId};
 use larder_types::zset::ZSet;
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 
 /// The largest values that travel in one payload. It stays below the lowest `proto-max-bulk-len`, and takes a few
 /// milliseconds to restore.
@@ -88,18 +88,6 @@ impl SharedValue {
             SharedValue::Object(Object::Bloom(filter), _) => send_bloom(name, filter, sink),
             SharedValue::Object(Object::Json(json), _) => send_json(name, &json.to_text(), sink),
         }
-    }
-
-    /// Sends some expiring fields of a hash again, without their expiry.
-    ///
-    /// # Errors
-    ///
-    /// That of the sink.
-    pub fn resend_fields<E>(&self, name: &[u8], fields: &HashSet<Vec<u8>>, sink: PieceSink<'_, E>) -> Result<(), E> {
-        let SharedValue::Object(Object::Hash(hash), _) = self else { return Ok(()) };
-        let expiring = hash.iter(0).filter(|entry| entry.expiry.is_some());
-        let named = expiring.filter(|entry| fields.contains(entry.field.text(&mut Digits::new())));
-        send_fields(name, named.map(|entry| (entry.field, entry.value)), sink)
     }
 }
 

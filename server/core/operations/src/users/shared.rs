@@ -211,7 +211,7 @@ pub fn pending_change(engine: &Engine) -> Option<TopologyChange> {
         return None;
     }
     let edits = own_edits(engine, &view.topology);
-    let users_digest = Some(view.topology.users_digest());
+    let users_digest = view.topology.users_digest();
     Some(TopologyChange::ConfigureUsers { node: view.me, configured, edits, users_digest })
 }
 

@@ -72,11 +72,10 @@ fn each_field_replaces_the_other_and_parses_back() {
 }
 
 #[test]
-fn the_marker_of_spring_reaches_older_nodes_as_bytes() {
+fn the_stored_bytes_of_the_marker_of_spring_get_its_name() {
     const BYTES: &str = "hex:aced00057372002b6f72672e737072696e676672616d65776f726b2e63616368652e737570706f72742e4e756c\
                          6c56616c756500000000000000010200007870";
     let named = AbsentMarker::parse_notation("spring").unwrap();
-    assert_eq!(named.clone().for_older_nodes().notation().unwrap(), BYTES);
     assert_eq!(AbsentMarker::parse_notation(BYTES).unwrap(), named);
     assert_eq!(named.notation().unwrap(), "spring");
 }

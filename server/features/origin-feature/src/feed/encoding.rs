@@ -1,29 +1,21 @@
 //! The encoding of a feed's batches between nodes: a version, and a list of batches in the cluster's binary encoding.
-//!
-//! Nodes that know only the first version give their keys fewer and other tags. So between them and later nodes, a change
-//! of any tag of a rule stands for all its keys. And a batch that changes a rule's version is a gap for them.
+//! Snapshots store the position in a log as such a batch, without changes.
 
 use larder_base::key_shape::Hole;
 use larder_cluster::codec::{ByteReader, ByteWriter, DecodeError};
 use larder_origin::{
     CaptureReport, Change, DependentReport, Equality, Exemption, FeedBatch, LogPlace, LogSpan, ReadSetQuery,
 };
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum FeedVersion {
-    First = 1,
-    Present = 2,
-}
+const VERSION: u8 = 3;
+
+/// The version that snapshots may have. Its batches have one more flag.
+const VERSION_WITH_SCHEMA_FLAG: u8 = 2;
 
 /// The holes of a mapping travel as a further dependent. This follows its id.
 const HOLES_SUFFIX: &str = "/holes";
-
-/// An exemption travels before its change, as the invalidation of a tag that begins with this. No key has such a tag, so
-/// earlier versions just apply the change.
-const EXEMPTION_START: &str = "\0unless\t";
 
 /// A message takes no further batch beyond this size.
 const MESSAGE_BYTES_USUAL: usize = 256 << 10;
@@ -44,23 +36,19 @@ pub fn place_of_numbers(numbers: &[i64]) -> Option<LogPlace> {
 }
 
 /// Encodes the first batches, and at least one if there is any. The receiver asks for the others next.
-pub fn encode_batches(batches: &[Arc<FeedBatch>], version: FeedVersion) -> Vec<u8> {
+pub fn encode_batches(batches: &[Arc<FeedBatch>]) -> Vec<u8> {
     let mut body = ByteWriter::default();
     let mut count = 0;
     for batch in batches {
-        if version == FeedVersion::First {
-            write_batch(&mut body, &batch.for_other_version());
-        } else {
-            write_batch(&mut body, batch);
-            write_additions(&mut body, batch);
-        }
+        write_batch(&mut body, batch);
+        write_progress(&mut body, batch);
         count += 1;
         if body.0.len() >= MESSAGE_BYTES_USUAL {
             break;
         }
     }
     let mut message = ByteWriter::default();
-    message.byte(version as u8).number(count);
+    message.byte(VERSION).number(count);
     message.0.append(&mut body.0);
     message.0
 }
@@ -72,11 +60,11 @@ pub fn encode_batches(batches: &[Arc<FeedBatch>], version: FeedVersion) -> Vec<u
 /// If the message is cut, damaged, or of a later version.
 pub fn decode_batches(message: &[u8]) -> Result<Vec<Arc<FeedBatch>>, DecodeError> {
     let mut input = ByteReader::new(message);
-    let read = match input.byte()? {
-        1 => |input: &mut ByteReader<'_>| Ok(read_batch(input)?.for_other_version()),
-        2 => |input: &mut ByteReader<'_>| read_batch(input).and_then(|batch| read_additions(input, batch)),
-        found => return Err(DecodeError::Version { found, known: FeedVersion::Present as u8 }),
-    };
+    let version = input.byte()?;
+    if ![VERSION, VERSION_WITH_SCHEMA_FLAG].contains(&version) {
+        return Err(DecodeError::Version { found: version, known: VERSION });
+    }
+    let read = |input: &mut ByteReader<'_>| read_batch(input).and_then(|batch| read_progress(input, batch, version));
     let batches = input.list(MESSAGE_BYTES_USUAL, |input| read(input).map(Arc::new))?;
     input.end()?;
     Ok(batches)
@@ -85,22 +73,10 @@ pub fn decode_batches(message: &[u8]) -> Result<Vec<Arc<FeedBatch>>, DecodeError
 fn write_batch(out: &mut ByteWriter, batch: &FeedBatch) {
     let FeedBatch { session, number, definition, changes, synced, lag_ms, problem, report, .. } = batch;
     out.number(*session).number(*number).number(*definition).number(*synced).number(*lag_ms);
-    let mut plain = Vec::with_capacity(changes.len());
-    for (db, change) in changes {
+    out.list(changes.iter(), |out, (db, change)| {
         let (change, exemption) = change.split();
-        plain.extend(
-            exemption.map(|it| (db, Cow::Owned(Change::InvalidateTag(format!("{EXEMPTION_START}{}", it.to_text()))))),
-        );
-        plain.push((db, Cow::Borrowed(change)));
-    }
-    out.list(plain.into_iter(), |out, (db, change)| {
-        let change: &Change = &change;
-        // Earlier versions cut the shape of keys down to a prefix, but not that of tags. Later ones narrow a prefix again.
-        let name = match change {
-            Change::InvalidateTagPrefix(shape) => shape.split('*').next().unwrap_or_default(),
-            _ => change.name(),
-        };
-        out.number(*db as u64).byte(kind_of(change)).text(name);
+        out.number(*db as u64).byte(kind_of(change)).text(change.name());
+        out.text(&exemption.map(|it| it.to_text()).unwrap_or_default());
     });
     write_problem(out, problem.as_deref());
     out.flag(report.is_some());
@@ -116,36 +92,18 @@ fn read_batch(input: &mut ByteReader<'_>) -> Result<FeedBatch, DecodeError> {
         definition: input.number()?,
         synced: input.number()?,
         lag_ms: input.number()?,
-        changes: with_exemptions(input.list(ITEMS_MAX, read_change)?),
+        changes: input.list(ITEMS_MAX, read_change)?,
         problem: read_problem(input)?,
         report: if input.flag()? { Some(read_report(input)?) } else { None },
         ..FeedBatch::default()
     })
 }
 
-/// Joins each exemption with the change behind it.
-fn with_exemptions(plain: Vec<(usize, Change)>) -> Vec<(usize, Change)> {
-    let mut changes = Vec::with_capacity(plain.len());
-    let mut exemption = None;
-    for (db, change) in plain {
-        if let Change::InvalidateTag(tag) = &change
-            && let Some(text) = tag.strip_prefix(EXEMPTION_START)
-        {
-            exemption = Exemption::of_text(text);
-        } else if let Some(exemption) = exemption.take() {
-            changes.push((db, Change::Unless(Box::new(change), Arc::new(exemption))));
-        } else {
-            changes.push((db, change));
-        }
-    }
-    changes
-}
-
-/// Writes what the first version lacks.
-fn write_additions(out: &mut ByteWriter, batch: &FeedBatch) {
+/// Writes how far the batch reaches in the log, and what depends on which version of the schema.
+fn write_progress(out: &mut ByteWriter, batch: &FeedBatch) {
     let position =
         |out: &mut ByteWriter, position: u128| _ = out.number((position >> 64) as u64).number(position as u64);
-    out.flag(batch.has_lost_changes).flag(batch.has_new_versions);
+    out.flag(batch.has_lost_changes);
     out.list(batch.span.iter(), |out, LogSpan { since, until }| {
         out.list(since.iter().copied(), position).number(until.log);
         position(out, until.position);
@@ -161,10 +119,12 @@ fn write_additions(out: &mut ByteWriter, batch: &FeedBatch) {
     out.list(report.wide.iter(), |out, (id, (count, cause))| _ = out.text(id).number(*count).text(cause));
 }
 
-fn read_additions(input: &mut ByteReader<'_>, mut batch: FeedBatch) -> Result<FeedBatch, DecodeError> {
+fn read_progress(input: &mut ByteReader<'_>, mut batch: FeedBatch, version: u8) -> Result<FeedBatch, DecodeError> {
     let position = |input: &mut ByteReader<'_>| Ok(u128::from(input.number()?) << 64 | u128::from(input.number()?));
     batch.has_lost_changes = input.flag()?;
-    batch.has_new_versions = input.flag()?;
+    if version == VERSION_WITH_SCHEMA_FLAG {
+        input.flag()?;
+    }
     let span = |input: &mut ByteReader<'_>| {
         let since = input.list(1, position)?.pop();
         Ok(LogSpan { since, until: LogPlace { log: input.number()?, position: position(input)? } })
@@ -227,7 +187,11 @@ fn read_change(input: &mut ByteReader<'_>) -> Result<(usize, Change), DecodeErro
     let db: u16 = input.small()?;
     let kind = KINDS.get(usize::from(input.byte()?)).copied();
     let make = kind.ok_or(DecodeError::Invalid("a change is of an unknown kind"))?;
-    Ok((usize::from(db), make(read_text(input)?)))
+    let mut change = make(read_text(input)?);
+    if let Some(exemption) = Exemption::of_text(&read_text(input)?) {
+        change = Change::Unless(Box::new(change), Arc::new(exemption));
+    }
+    Ok((usize::from(db), change))
 }
 
 fn read_text(input: &mut ByteReader<'_>) -> Result<String, DecodeError> {
@@ -320,7 +284,6 @@ mod tests {
             changes: KINDS.iter().enumerate().map(|(db, make)| (db, make(format!("é:{db}")))).collect(),
             span: Some(LogSpan { since: Some(5), until: LogPlace { log: u64::MAX, position: 3 << 64 | 6 } }),
             has_lost_changes: true,
-            has_new_versions: false,
             synced: 3,
             lag_ms: 200,
             problem: Some("no rights".to_owned()),
@@ -329,39 +292,23 @@ mod tests {
         vec![Arc::new(full), Arc::default()]
     }
 
-    fn encode(batches: &[Arc<FeedBatch>]) -> Vec<u8> {
-        encode_batches(batches, FeedVersion::Present)
-    }
-
-    #[test]
-    fn the_first_version_gets_whole_rules_and_gaps() {
-        let changes = |tag: &str| vec![(0, Change::InvalidateTag(tag.to_owned()))];
-        let cross = |batch| decode_batches(&encode_batches(&[Arc::new(batch)], FeedVersion::First)).unwrap().remove(0);
-        for (tag, expected) in [("capture:0123456789:1=tea", "capture:0123456789"), ("team:1:2", "team:1:2")] {
-            assert_eq!(cross(FeedBatch { changes: changes(tag), ..FeedBatch::default() }).changes, changes(expected));
-        }
-        assert!(!cross(FeedBatch::default()).has_lost_changes);
-        assert!(cross(FeedBatch { has_new_versions: true, ..FeedBatch::default() }).has_lost_changes);
-    }
-
     #[test]
     fn batches_arrive_as_they_were_sent() {
-        assert_eq!(decode_batches(&encode(&batches())), Ok(batches()));
-        assert_eq!(decode_batches(&encode(&[])), Ok(Vec::new()));
+        assert_eq!(decode_batches(&encode_batches(&batches())), Ok(batches()));
+        assert_eq!(decode_batches(&encode_batches(&[])), Ok(Vec::new()));
     }
 
     #[test]
-    fn an_exemption_arrives_with_its_change_and_an_unknown_one_is_ignored() {
+    fn an_exemption_arrives_with_its_change() {
         let change = Change::Invalidate("list:1".to_owned());
-        let cross =
-            |changes| decode_batches(&encode(&[Arc::new(FeedBatch { changes, ..FeedBatch::default() })])).unwrap();
+        let cross = |changes| {
+            decode_batches(&encode_batches(&[Arc::new(FeedBatch { changes, ..FeedBatch::default() })])).unwrap()
+        };
         for text in ["page\t2\t-5\t7\tj0=1\t~", "unlisted\t3\tfffffff0"] {
             let exemption = Arc::new(Exemption::of_text(text).unwrap());
             let changes = vec![(1, Change::Unless(Box::new(change.clone()), exemption)), (1, change.clone())];
             assert_eq!(cross(changes.clone())[0].changes, changes);
         }
-        let later = Change::InvalidateTag(format!("{EXEMPTION_START}later"));
-        assert_eq!(cross(vec![(0, later), (0, change.clone())])[0].changes, [(0, change)]);
     }
 
     #[test]
@@ -369,12 +316,12 @@ mod tests {
         let changes = vec![(0, Change::Invalidate("k".repeat(MESSAGE_BYTES_USUAL / 2)))];
         let batch = Arc::new(FeedBatch { changes, ..FeedBatch::default() });
         let all = vec![batch; 5];
-        assert_eq!(decode_batches(&encode(&all)).map(|sent| sent.len()), Ok(2));
+        assert_eq!(decode_batches(&encode_batches(&all)).map(|sent| sent.len()), Ok(2));
     }
 
     #[test]
     fn cut_and_damaged_messages_are_never_taken_for_the_original() {
-        let message = encode(&batches());
+        let message = encode_batches(&batches());
         for at in 0..message.len() {
             assert!(decode_batches(&message[..at]).is_err(), "cut at {at}");
             for bit in 0..8 {

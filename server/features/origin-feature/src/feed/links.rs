@@ -26,8 +26,8 @@ pub(super) enum CallError {
     #[error(transparent)]
     Link(LinkError),
     /// The node does not know the command.
-    #[error("it runs an earlier version without capture: upgrade it")]
-    EarlierVersion,
+    #[error("it was built without origins")]
+    NoCapture,
     /// It has replied with this error.
     #[error("{0}")]
     Rejected(String),
@@ -82,7 +82,7 @@ impl<'a> NodeLinks<'a> {
             Ok(reply) => [ReaderState::Unable, ReaderState::Able, ReaderState::Reading]
                 .into_iter()
                 .find(|state| reply.as_int() == Some(*state as i64)),
-            Err(CallError::EarlierVersion | CallError::NotInCluster) => Some(ReaderState::Unable),
+            Err(CallError::NoCapture | CallError::NotInCluster) => Some(ReaderState::Unable),
             Err(CallError::Link(LinkError::Io(error))) if error.kind() == io::ErrorKind::ConnectionRefused => {
                 Some(ReaderState::Unable)
             }
@@ -125,9 +125,7 @@ impl<'a> NodeLinks<'a> {
             self.idle.insert(node, link);
         }
         match reply {
-            Err(LinkError::Rejected(text)) if text.starts_with("ERR unknown subcommand") => {
-                Err(CallError::EarlierVersion)
-            }
+            Err(LinkError::Rejected(text)) if text.starts_with("ERR unknown subcommand") => Err(CallError::NoCapture),
             reply => login.and(reply).map_err(CallError::from),
         }
     }

@@ -3,7 +3,7 @@
 //! Sessions and the numbers of batches have 64 bits, and travel as signed integers with the same bits.
 
 use crate::HasOrigins;
-use crate::feed::encoding::{FeedVersion, encode_batches, numbers_of_place, place_of_numbers};
+use crate::feed::encoding::{encode_batches, numbers_of_place, place_of_numbers};
 use crate::feed::role::{doubt_about, find_origin, may_read};
 use crate::feed::waiters::{FeedWait, ReaderState};
 use larder_commands::cache::CACHE;
@@ -26,8 +26,8 @@ const POLL_MS: u64 = 1;
 pub const CAPTURE: Command = Command {
     name: "CAPTURE",
     run,
-    summary: "Returns the changes of an origin, or how far a node has followed them. Used internally by \
-                cluster nodes.",
+    summary: "Returns the changes of an origin, or how far a node has followed them.",
+    is_internal: true,
     complexity: "O(N) for N changes",
     group: CommandGroup::Cluster,
     args: &[
@@ -43,7 +43,6 @@ pub const CAPTURE: Command = Command {
                     "changes",
                     &[int("session").after("CHANGES"), int("number"), int("log"), int("high"), int("low")],
                 ),
-                block("feed", &[int("session").after("FEED"), int("number")]),
                 block("applied", &[int("session").after("APPLIED"), int("number"), int("epoch")]),
             ],
         ),
@@ -59,8 +58,6 @@ pub const CAPTURE: Command = Command {
     ..CACHE
 };
 
-/// Earlier versions ask for `FEED` in place of `CHANGES`.
-///
 /// It needs the login of `CLUSTER PEER`. That of `CLUSTER FORWARD` would also admit the transactions of clients.
 fn run(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     view(cx)?;
@@ -101,11 +98,7 @@ fn run(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         let last = (args.int()? as u64, u64::try_from(args.int()?).ok());
         let place = place_of_numbers(&[args.int()?, args.int()?, args.int()?]);
         args.expect_end()?;
-        feed(cx, origin, capture, last, place, FeedVersion::Present)
-    } else if args.take("FEED") {
-        let last = (args.int()? as u64, u64::try_from(args.int()?).ok());
-        args.expect_end()?;
-        feed(cx, origin, capture, last, None, FeedVersion::First)
+        feed(cx, origin, capture, last, place)
     } else if args.take("APPLIED") {
         let batch = (args.int()? as u64, args.int()? as u64);
         let epoch = args.int()? as u64;
@@ -145,7 +138,6 @@ fn feed(
     capture: &Capture,
     (session, number): (u64, Option<u64>),
     place: Option<LogPlace>,
-    version: FeedVersion,
 ) -> Outcome {
     let wait = register_wait(cx, origin);
     let until_ms = wait.until_ms;
@@ -154,7 +146,7 @@ fn feed(
         cx.session.pending = Pending::Feature(wait);
         return Ok(Done::Wait(Wait::Until(until_ms)));
     }
-    cx.reply.bulk(&encode_batches(&batches, version));
+    cx.reply.bulk(&encode_batches(&batches));
     REPLIED
 }
 
@@ -226,7 +218,7 @@ mod tests {
         let refusal = "-ERR only the nodes of the cluster can call CLUSTER CAPTURE";
         client.check("CLUSTER CAPTURE shop STATE", refusal);
         client.session.log_in_node(SessionKind::Forwarder(ForwardedClients::default()));
-        client.check("CLUSTER CAPTURE shop FEED 0 -1", refusal);
+        client.check("CLUSTER CAPTURE shop CHANGES 0 -1 0 0 0", refusal);
         client.session.log_in_node(SessionKind::ClusterReplica);
         client.check("CLUSTER CAPTURE shop STATE", ":0");
         client.check(

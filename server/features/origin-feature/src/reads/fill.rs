@@ -11,7 +11,7 @@ use larder_store::WriteTime;
 use larder_types::hash::ExpiryUpdate;
 use std::time::Duration;
 
-/// How long a result that is not in the store is kept for other nodes. Those of earlier builds ask again without a ticket.
+/// How long a result that is not in the store is kept for other nodes. A ticket is lost with its connection.
 const POLLED_KEEP_MS: u64 = 200;
 
 /// Ends a load. Its result is stored if the node `may_store` now, and nothing has changed the key in the meantime.

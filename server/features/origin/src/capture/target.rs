@@ -19,12 +19,6 @@ const ID_BITS: u32 = 40;
 /// What precedes the id in those tags.
 const TAG_START: &str = "capture:";
 
-/// The tag of all keys of the rule that a tag belongs to. Any other tag stays as it is.
-pub(crate) fn tag_of_whole_rule(tag: &str) -> &str {
-    let end = TAG_START.len() + ID_BITS as usize / 4;
-    if tag.starts_with(TAG_START) && tag.as_bytes().get(end) == Some(&b':') { &tag[..end] } else { tag }
-}
-
 /// How the keys of a target are named.
 pub(crate) enum TargetKeys {
     /// A rule or a named query. `refreshes` stands for `on-change = "refresh"`.
@@ -110,7 +104,7 @@ impl Target {
         if report.holes.len() == self.declared.len() {
             holes.clone_from(&report.holes);
         } else if holes.is_empty() && report.problem.is_none() {
-            // The reader is of an earlier version, or SQLite lacks the table.
+            // SQLite lacks the table.
             *holes = vec![Hole::Text; self.declared.len()];
         }
         *holes != before
@@ -280,7 +274,7 @@ impl CaptureDefinition {
         }
     }
 
-    /// Replaces each plain prefix from another node by the shapes of the mappings that begin with it.
+    /// Replaces each plain prefix from the reader, which may not know the types of a mapping's columns yet, by the shapes of the mappings that begin with it.
     pub(crate) fn narrow(&self, received: &[(usize, Change)]) -> Vec<(usize, Change)> {
         let mut changes = Vec::with_capacity(received.len());
         for (db, change) in received {

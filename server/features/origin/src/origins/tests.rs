@@ -146,7 +146,7 @@ fn a_mistake_changes_nothing() {
     }
 }
 
-/// The value is that of `3ac0d07`. With another, a node would distrust the keys that it has saved before an upgrade.
+/// Snapshots have this value. With another, a node would distrust the keys that it has saved before an upgrade.
 #[test]
 fn the_digest_of_an_origin_is_the_same_in_all_builds() {
     let test = TestOrigins::new(

@@ -3,7 +3,7 @@
 use super::{Batch, Link};
 use crate::codec::Wire;
 use crate::keyspace::{Keyspace, LockedKey};
-use crate::messages::{CHANGES_KNOWN, Change, GroupTarget, ranges, runs};
+use crate::messages::{Change, GroupTarget, ranges, runs};
 use crate::metadata::{Metadata, Tombstone};
 use crate::site::Site;
 use crate::watermarks::is_invalidation;
@@ -18,11 +18,6 @@ impl Link {
         batch.covers_ms = (!has_more && self.key_offset == site.queue.lock().end()).then_some(batch.made_ms);
         self.send(site, keys, batch);
         has_more
-    }
-
-    /// Whether the receiver knows all kinds of changes.
-    fn is_current(&self) -> bool {
-        self.greeting.changes_known.0 >= Some(CHANGES_KNOWN)
     }
 
     /// Whether the receiver takes a change of this size.
@@ -73,8 +68,7 @@ impl Link {
                 }
             }
             Change::History { metadata: Metadata::Shrink { shrink } } => {
-                let is_due = self.is_current() && self.shares(shrink.slot);
-                if is_due && self.fits(site, shrink.to_bytes().len()) {
+                if self.shares(shrink.slot) && self.fits(site, shrink.to_bytes().len()) {
                     batch.add(change);
                 }
             }
@@ -138,7 +132,7 @@ impl Link {
             let (slots, base) = match change {
                 Change::Invalidate { key, slot, stamp } | Change::LockChanged { key, slot, stamp } if is_due(&slot) => {
                     if self.fits(site, key.name.len()) {
-                        batch.add(&if self.is_current() { change } else { Change::Invalidate { key, slot, stamp } });
+                        batch.add(&change);
                         continue;
                     }
                     (ranges([slot]), stamp)

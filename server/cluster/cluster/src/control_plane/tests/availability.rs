@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// Three shards with a replica each, long after the last change of the voters.
 fn six_nodes(seed: u64) -> SimulatedCluster {
-    let mut world = SimulatedCluster::serving(seed, 6, &[]);
+    let mut world = SimulatedCluster::serving(seed, 6);
     world.run_for(secs(3));
     world
 }
@@ -101,7 +101,7 @@ fn a_killed_primary_is_replaced_within_two_seconds() {
 #[test]
 fn nodes_that_all_restart_one_after_another_register_without_a_timeout() {
     for seed in seeds(10) {
-        let mut world = SimulatedCluster::serving(seed, 3, &[]);
+        let mut world = SimulatedCluster::serving(seed, 3);
         (1..=3).for_each(|node| world.kill(node));
         for node in 1..=3 {
             world.restart(node);
@@ -287,41 +287,6 @@ fn a_primary_that_is_cut_off_can_be_replaced_or_removed_by_force() {
         let took = time_until_replaced(&mut world, shard, primary);
         assert!(took < secs(4), "after {took:?}");
         expect_service(&mut world, secs(5));
-    }
-}
-
-#[test]
-fn a_rolling_upgrade_ends_with_shard_leases() {
-    for seed in seeds(5) {
-        let mut world = SimulatedCluster::serving(seed, 6, &[1, 2, 3, 4, 5, 6]);
-        for (node, partner) in [(1, 2), (2, 1), (3, 4), (4, 3), (5, 6), (6, 5)] {
-            promote(&mut world, partner);
-            world.upgrade(node);
-            world.run_until("it is in sync", |world| world.is_at_rest(6, 1));
-        }
-        world.run_for(secs(3));
-        isolate_shards(&mut world);
-        expect_service(&mut world, secs(5));
-    }
-}
-
-#[test]
-fn a_node_of_an_earlier_version_brings_back_the_leases_of_the_leader() {
-    for seed in seeds(5) {
-        let mut world = six_nodes(seed);
-        let (shard, primary, _) = shard_without_leader(&world);
-        let leader = world.leader().expect("there is a leader");
-        world.cut_link(primary, leader);
-        expect_service(&mut world, secs(5));
-        // The leader now replaces the primary at once, although that still has promises.
-        world.old.insert(7);
-        world.join(7);
-        time_until_replaced(&mut world, shard, primary);
-        world.cuts.clear();
-        world.run_until("seven nodes serve", |world| world.is_at_rest(7, 1));
-        isolate_shards(&mut world);
-        world.run_for(secs(3));
-        assert!(world.writers().len() < 3);
     }
 }
 

@@ -8,12 +8,10 @@ use crate::bus::{self, ChangeOutcome, Message};
 use crate::consensus::MemberId;
 use crate::consensus::journal::simulated::SimulatedDisk;
 use crate::consensus::journal::{Journal, JournalOwner, JournalStart, RecoveredLog};
-use crate::control_plane::AnnouncedVersion;
 use crate::control_plane::{ControlPlane, ControlRequest, LocalNode};
 use crate::id::{Id, ShardId};
 use crate::orchestrator::OrchestratorSettings;
 use crate::topology::{NodeEndpoint, NodeFacts, Shard, Topology, TopologyChange};
-use crate::version::{ProtocolVersion, marked_incarnation};
 use larder_testing::Random;
 use larder_wire::slot::Slot;
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,10 +68,6 @@ pub(super) struct SimulatedCluster {
     pub down: BTreeMap<Node, (SimulatedDisk, u64)>,
     /// Nodes that are about to join.
     pub joining: BTreeMap<Node, NodeFacts>,
-    /// What those nodes announce in their greetings.
-    pub joiner_version: ProtocolVersion,
-    /// The nodes that run a version without shard leases after their next start.
-    pub old: BTreeSet<Node>,
     /// Messages from the first node of a pair to the second are lost.
     pub cuts: BTreeSet<(Node, Node)>,
     pub round_trip: Duration,
@@ -95,15 +89,13 @@ pub(super) struct SimulatedCluster {
 
 impl SimulatedCluster {
     /// Starts the nodes 1 to `nodes`. Several nodes start with shards and voters, as if they had joined before.
-    pub fn start(seed: u64, nodes: Node, replicas: u8, old: &[Node]) -> SimulatedCluster {
+    pub fn start(seed: u64, nodes: Node, replicas: u8) -> SimulatedCluster {
         let mut world = SimulatedCluster {
             random: Random::new(seed),
             now: secs(5),
             hosts: BTreeMap::new(),
             down: BTreeMap::new(),
             joining: BTreeMap::new(),
-            joiner_version: ProtocolVersion::CURRENT,
-            old: old.iter().copied().collect(),
             cuts: BTreeSet::new(),
             round_trip: LOCAL_ROUND_TRIP,
             loss: 0,
@@ -129,8 +121,8 @@ impl SimulatedCluster {
     }
 
     /// Starts shards with a replica each, and waits until they serve. The first nodes vote.
-    pub fn serving(seed: u64, nodes: Node, old: &[Node]) -> SimulatedCluster {
-        let mut world = SimulatedCluster::start(seed, nodes, 1, old);
+    pub fn serving(seed: u64, nodes: Node) -> SimulatedCluster {
+        let mut world = SimulatedCluster::start(seed, nodes, 1);
         world.run_until("all nodes serve", |world| world.is_at_rest(nodes, 1));
         world
     }
@@ -138,9 +130,7 @@ impl SimulatedCluster {
     // --- processes
 
     fn new_facts(&mut self, node: Node) -> NodeFacts {
-        let random = self.random.next();
-        // In earlier versions of Larder, the first bit is 0.
-        let incarnation = if self.old.contains(&node) { random >> 1 } else { marked_incarnation(random) };
+        let incarnation = self.random.next();
         let address = NodeEndpoint { host: format!("h{}", node % ADDRESSES), port: 6379, bus_port: 16379 };
         NodeFacts { address, incarnation, is_witness: false, weight: 100, zone: String::new(), client_ports: None }
     }
@@ -190,13 +180,6 @@ impl SimulatedCluster {
         let journal = Journal::open(disk, owner(node, number)).expect("the journal was synced");
         let facts = self.new_facts(node);
         self.start_process(LocalNode { node: id(node), number, facts }, journal, true);
-    }
-
-    /// Restarts a node with the current version.
-    pub fn upgrade(&mut self, node: Node) {
-        self.kill(node);
-        self.old.remove(&node);
-        self.restart(node);
     }
 
     /// Kills a node, and starts one with an empty folder at its address.
@@ -268,17 +251,6 @@ impl SimulatedCluster {
             return;
         }
         if let Some(host) = self.hosts.get_mut(&to) {
-            let input = match input {
-                HostInput::Message(sender, message) if host.is_old() => {
-                    let Some(message) = message.readable_by(ProtocolVersion::MANUAL_PLACEMENT) else { return };
-                    HostInput::Message(sender, message)
-                }
-                input => input,
-            };
-            if let Some(facts) = self.joining.get(&from) {
-                let announced = AnnouncedVersion { incarnation: facts.incarnation, version: self.joiner_version };
-                host.control.note_version(id(from), announced);
-            }
             host.enqueue(input);
             if let Some(meter) = self.meter.as_mut().filter(|meter| meter.node == to) {
                 meter.received += 1;
@@ -368,12 +340,8 @@ impl SimulatedCluster {
         self.wake(node, output.due_at);
         self.outcomes.extend(output.outcomes);
         let sender = (id(node), self.hosts[&node].control.me.number);
-        let is_old = self.hosts[&node].is_old();
         for (to, message) in output.messages {
-            let message = if is_old { message.readable_by(ProtocolVersion::MANUAL_PLACEMENT) } else { Some(message) };
-            if let Some(message) = message {
-                self.send(node, node_of(to), HostInput::Message(sender, message));
-            }
+            self.send(node, node_of(to), HostInput::Message(sender, message));
         }
     }
 

@@ -7,7 +7,6 @@ use crate::control_plane::{ControlError, ControlOutput, ControlPlane, ControlReq
 use crate::id::{Id, ShardId};
 use crate::shard_lease::{LeaseMessage, ShardLeases};
 use crate::topology::{Shard, Topology, TopologyChange};
-use crate::version::ProtocolVersion;
 use larder_wire::slot::Slot;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -46,8 +45,8 @@ pub(super) struct Host {
     pub is_stopping: bool,
     /// Whether the leader has told it that it need not wait.
     pub may_stop: bool,
-    /// The last epoch in which the node has had a lease through promises.
-    pub promised_epoch: u64,
+    /// The last epoch in which the node has had a lease.
+    pub served_epoch: u64,
     /// The speed of its clock, in thousandths.
     clock_rate: u32,
     inbox: Vec<HostInput>,
@@ -75,7 +74,7 @@ impl Host {
             is_disk_full: false,
             is_stopping: false,
             may_stop: false,
-            promised_epoch: 0,
+            served_epoch: 0,
             clock_rate,
             inbox: Vec::new(),
             lease_inbox: Vec::new(),
@@ -88,11 +87,6 @@ impl Host {
 
     pub fn clock(&self, now: Duration) -> Duration {
         clock_at(now, self.clock_rate)
-    }
-
-    /// Whether the node runs a version without shard leases.
-    pub fn is_old(&self) -> bool {
-        ProtocolVersion::marked_in(self.control.me.facts.incarnation) < ProtocolVersion::SHARD_LEASES
     }
 
     /// Whether a topology knows this start of the node.
@@ -148,10 +142,8 @@ impl Host {
         output.due_at = ask_at.map_or(control_at, |ask_at| ask_at.min(control_at));
         let claim = self.claim(now);
         output.has_new_claim = claim.is_some() && claim != claim_before;
-        if let Some((_, epoch)) = self.leases.writable_shard(clock)
-            && self.control.lease().is_none_or(|(_, until)| until <= clock)
-        {
-            self.promised_epoch = epoch;
+        if let Some((_, epoch)) = self.leases.writable_shard(clock) {
+            self.served_epoch = epoch;
         }
         output
     }
@@ -207,7 +199,6 @@ impl Host {
         if let Some(view) = out.lease_view {
             self.leases.set_view(clock, view);
         }
-        self.leases.set_leader_lease(self.control.lease());
         output.messages.extend(out.messages);
         output.outcomes.extend(out.outcomes);
     }
@@ -221,7 +212,6 @@ impl Host {
         let mut changes = if is_serving { self.progress(id, shard, followers) } else { Vec::new() };
         if is_serving && successor.is_some() || self.relinquished_epoch == epoch {
             self.relinquished_epoch = epoch;
-            self.control.relinquish_lease(epoch);
             self.leases.relinquish(epoch);
             let node = successor.unwrap_or(self.control.me.node);
             changes.push(TopologyChange::Promote { shard: id, epoch, node, forced: false });

@@ -7,7 +7,6 @@ use crate::consensus::MemberId;
 use crate::control_plane::ControlRequest;
 use crate::topology::TopologyChange;
 use larder_testing::seeds;
-use larder_wire::slot::Slot;
 use std::collections::BTreeSet;
 
 fn voters(world: &SimulatedCluster) -> BTreeSet<MemberId> {
@@ -16,14 +15,14 @@ fn voters(world: &SimulatedCluster) -> BTreeSet<MemberId> {
 
 #[test]
 fn one_node_serves_all_slots() {
-    let mut world = SimulatedCluster::start(1, 1, 0, &[]);
+    let mut world = SimulatedCluster::start(1, 1, 0);
     let took = world.run_until("one node serves", |world| world.is_at_rest(1, 0));
     assert!(took < secs(4), "after {took:?}");
 }
 
 #[test]
 fn six_nodes_become_three_shards_with_a_replica_each() {
-    let mut world = SimulatedCluster::start(2, 1, 1, &[]);
+    let mut world = SimulatedCluster::start(2, 1, 1);
     (2..=6).for_each(|node| world.join(node));
     world.run_until("six nodes serve", |world| {
         world.is_at_rest(6, 1) && world.topology().slots().slot_counts().values().all(|it| [5461, 5462].contains(it))
@@ -34,7 +33,7 @@ fn six_nodes_become_three_shards_with_a_replica_each() {
 #[test]
 fn nodes_that_come_back_empty_take_over_their_former_votes() {
     for seed in seeds(3) {
-        let mut world = SimulatedCluster::serving(seed, 6, &[]);
+        let mut world = SimulatedCluster::serving(seed, 6);
         let is_whole = |world: &SimulatedCluster| {
             let numbers: BTreeSet<_> = world.hosts.values().map(|host| MemberId(host.control.me.number)).collect();
             let is_settled = world.hosts.values().all(|host| !host.control.members().is_changing());
@@ -54,7 +53,7 @@ fn nodes_that_come_back_empty_take_over_their_former_votes() {
 /// A joining node would get the number of the node through which it asks.
 #[test]
 fn an_outcome_from_before_a_restart_answers_no_later_request() {
-    let mut world = SimulatedCluster::serving(1, 4, &[]);
+    let mut world = SimulatedCluster::serving(1, 4);
     let leader = world.leader().expect("the cluster serves");
     let mut earlier = Vec::new();
     for _ in 0..2 {
@@ -81,7 +80,7 @@ fn an_outcome_from_before_a_restart_answers_no_later_request() {
 
 /// Creates five voters and kills two, among them the one with the lowest number. Also returns the next leader.
 fn three_of_five_voters(seed: u64) -> (SimulatedCluster, Node) {
-    let mut world = SimulatedCluster::serving(seed, 5, &[]);
+    let mut world = SimulatedCluster::serving(seed, 5);
     (1..=2).for_each(|node| world.power_off(node));
     world.run_until("there is a new leader", |world| world.leader().is_some());
     world.run_for(secs(4));
@@ -123,7 +122,7 @@ fn a_drained_leader_does_not_hand_over_to_a_dead_voter() {
 #[test]
 fn stops_in_quick_succession_keep_a_majority_of_the_voters() {
     for seed in seeds(80) {
-        let mut world = SimulatedCluster::serving(seed, 6, &[]);
+        let mut world = SimulatedCluster::serving(seed, 6);
         // Some nodes then ask while the voters change.
         world.round_trip = ms(30);
         // In this order, each stopping leader hands over to the node that stops next.
@@ -137,24 +136,4 @@ fn stops_in_quick_succession_keep_a_majority_of_the_voters() {
         }
         world.run_until("all nodes are replaced", |world| world.is_at_rest(6, 1));
     }
-}
-
-#[test]
-fn placement_by_hand_waits_until_all_nodes_can_read_it() {
-    let mut world = SimulatedCluster::start(3, 1, 0, &[1]);
-    world.run_until("one node serves", |world| world.is_at_rest(1, 0));
-    let me = id(1);
-    let place = |world: &mut SimulatedCluster| {
-        let change = TopologyChange::PlaceSlots { slots: Slot::all().take(1).collect(), primary: me, may_move: true };
-        let number = world.submit(ControlRequest::Change(change));
-        world.run_until("there is an outcome", |world| world.outcomes.contains_key(&number));
-        world.outcomes[&number].clone()
-    };
-    let reason = format!(
-        "node {me} runs an earlier version of Larder, which does not support manual slot placement: upgrade it first"
-    );
-    assert_eq!(place(&mut world), ChangeOutcome::Refused(reason));
-    world.upgrade(1);
-    world.run_until("it serves again", |world| world.is_at_rest(1, 0));
-    assert!(matches!(place(&mut world), ChangeOutcome::Applied(_)));
 }

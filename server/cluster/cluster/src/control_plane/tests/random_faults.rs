@@ -28,7 +28,6 @@ enum Fault {
     PowerOff(Node),
     Restart(Node),
     KillAndRestart(Node),
-    Upgrade(Node),
     Stop(Node),
     Pause(Vec<Node>, Duration),
     Throttle(bool),
@@ -52,8 +51,6 @@ enum Fault {
 struct FaultHistory {
     world: SimulatedCluster,
     nodes: Node,
-    is_mixed: bool,
-    is_upgrading: bool,
     drains: usize,
     /// Whether a node is lost for good. Only one fault of a history does that.
     has_lost_node: bool,
@@ -65,22 +62,14 @@ struct FaultHistory {
 }
 
 impl FaultHistory {
-    /// Starts six or seven nodes. One history in three has nodes of an earlier version, and half of those upgrade them.
+    /// Starts six or seven nodes.
     fn new(seed: u64) -> FaultHistory {
         let nodes = 6 + (seed % 2) as Node;
-        let mode = seed / 2 % 6;
-        let old: &[Node] = match mode {
-            0 => &[1, 4, 5],
-            1 => &[2, 3],
-            _ => &[],
-        };
-        let mut world = SimulatedCluster::serving(seed, nodes, old);
-        world.history.push(format!("{nodes} nodes, of an earlier version: {old:?}"));
+        let mut world = SimulatedCluster::serving(seed, nodes);
+        world.history.push(format!("{nodes} nodes"));
         FaultHistory {
             world,
             nodes,
-            is_mixed: !old.is_empty(),
-            is_upgrading: mode == 1,
             drains: 0,
             has_lost_node: false,
             has_lost_majority: false,
@@ -112,13 +101,9 @@ impl FaultHistory {
     fn draw(&mut self) -> Option<Fault> {
         let running: Vec<Node> = self.world.hosts.keys().copied().collect();
         let down: Vec<Node> = self.world.down.keys().copied().collect();
-        let old: Vec<Node> = self.world.old.iter().copied().filter(|node| running.contains(node)).collect();
         let node = self.pick(&running)?;
         let group = self.pick_group(&running);
         let leader = self.world.leader().unwrap_or(node);
-        if self.is_upgrading && !old.is_empty() && self.world.random.once_in(3) {
-            return self.pick(&old).map(Fault::Upgrade);
-        }
         // One node keeps running, also if all that have announced a stop exit.
         let may_end = self.world.hosts.values().filter(|host| !host.is_stopping).count() > 1;
         let may_lose = may_end && !self.has_lost_node;
@@ -149,16 +134,13 @@ impl FaultHistory {
         })
     }
 
-    /// Whether a removal by force is safe while the node runs: it has shard leases, and another member remains.
+    /// Whether a removal by force is safe while the node runs: another member remains.
     fn may_remove_running(&self, node: Node) -> bool {
         let has_partner = |topology: &Topology| {
             let shard = topology.node(id(node)).and_then(|node| topology.shard(node.shard?));
             shard.is_some_and(|shard| shard.quorum_members.iter().any(|member| *member != id(node)))
         };
-        !self.is_mixed
-            && self.drains == 0
-            && has_partner(self.world.topology())
-            && has_partner(self.world.hosts[&node].leases.topology())
+        self.drains == 0 && has_partner(self.world.topology()) && has_partner(self.world.hosts[&node].leases.topology())
     }
 
     fn apply(&mut self, fault: Fault) {
@@ -173,7 +155,6 @@ impl FaultHistory {
                 world.kill(node);
                 world.restart(node);
             }
-            Fault::Upgrade(node) => world.upgrade(node),
             Fault::Stop(node) => world.host(node).is_stopping = true,
             Fault::Pause(nodes, time) => nodes.into_iter().for_each(|node| world.pause(node, time)),
             Fault::Throttle(is_on) => world.is_throttled = is_on,
@@ -237,7 +218,7 @@ impl FaultHistory {
     }
 
     fn play(&mut self, faults: u64) {
-        if !self.is_mixed && self.world.random.once_in(10) {
+        if self.world.random.once_in(10) {
             let voters = (self.nodes - 1) | 1;
             let first = self.world.random.below(usize::from(voters)) as Node;
             self.apply(Fault::LoseMajority((0..=voters / 2).map(|at| 1 + (first + at) % voters).collect()));
@@ -272,12 +253,11 @@ impl FaultHistory {
             let topology = host.leases.topology();
             host.paused_until <= world.now
                 && (member == shard.primary || world.are_linked(node, node_of(member)))
-                && topology.has_shard_leases()
                 && topology.shard(shard_id).is_some_and(|known| known.epoch == shard.epoch)
         };
         world.loss == 0
             && !world.is_throttled
-            && primary.leases.lease().is_some_and(|(epoch, _)| epoch == primary.promised_epoch)
+            && primary.leases.lease().is_some_and(|(epoch, _)| epoch == primary.served_epoch)
             && shard.members().all(answers)
     }
 

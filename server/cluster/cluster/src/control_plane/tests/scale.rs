@@ -11,7 +11,7 @@ const MEASURED_SECONDS: u64 = 5;
 fn measure_the_work_of_the_leader() {
     println!("per second:\n nodes      sent  received  bytes sent  CPU");
     for nodes in [10, 100, 1000] {
-        let mut world = SimulatedCluster::start(1, nodes, 1, &[]);
+        let mut world = SimulatedCluster::start(1, nodes, 1);
         // The check compares all pairs of primaries.
         world.checks_writers = false;
         world.run_until("all nodes serve", |world| world.is_at_rest(nodes, 1));

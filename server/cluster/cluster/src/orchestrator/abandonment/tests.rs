@@ -2,10 +2,9 @@
 
 use crate::id::{Id, ShardId};
 use crate::orchestrator::{MemberNumbers, NodeReport, Orchestrator, OrchestratorSettings, ProposedChange};
-use crate::shard_lease::{LeaseView, ShardLeases};
+use crate::shard_lease::{LeaseView, PrimaryContact, ShardLeases};
 use crate::slot_ranges::SlotRanges;
 use crate::topology::{NodeEndpoint, NodeFacts, Topology, TopologyChange, decode_change, encode_change};
-use crate::version::marked_incarnation;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,10 +17,6 @@ const SHARD: ShardId = ShardId(3);
 
 fn id(node: u8) -> Id {
     Id::new([node; 20])
-}
-
-fn incarnation() -> u64 {
-    marked_incarnation(1)
 }
 
 struct ThreeShards {
@@ -47,7 +42,7 @@ impl ThreeShards {
         for node in 1..=3u8 {
             let facts = NodeFacts {
                 address: NodeEndpoint { host: "h".into(), port: node.into(), bus_port: 0 },
-                incarnation: incarnation(),
+                incarnation: 1,
                 is_witness: false,
                 weight: 100,
                 zone: String::new(),
@@ -56,9 +51,9 @@ impl ThreeShards {
             cluster.apply(&TopologyChange::Join { node: id(node), number: None, facts });
             cluster.apply(&TopologyChange::NewShard { primary: id(node), replicas: Vec::new() });
             if let Some(after) = delay {
-                cluster.apply(&TopologyChange::SetAbandonDelay { node: id(node), incarnation: incarnation(), after });
+                cluster.apply(&TopologyChange::SetAbandonDelay { node: id(node), incarnation: 1, after });
             }
-            let leases = ShardLeases::new(now, (id(node), incarnation()), false).with_abandon_delay(delay);
+            let leases = ShardLeases::new(now, (id(node), 1), false).with_abandon_delay(delay);
             cluster.leases.insert(node, leases);
         }
         let slots = SlotRanges::checked(&[(0, 99)]).unwrap();
@@ -106,7 +101,7 @@ impl ThreeShards {
         let following: Vec<u8> = (1..=3).filter(|node| self.is_linked(*node, 1)).collect();
         for (node, leases) in &mut self.leases {
             if following.contains(node) && leases.topology().epoch() != self.topology.epoch() {
-                leases.set_view(now, LeaseView { topology: Arc::new(self.topology.clone()), voters: voters.clone() });
+                leases.set_view(now, LeaseView::new(Arc::new(self.topology.clone()), voters.clone()));
             }
             leases.tick(now);
         }
@@ -123,10 +118,10 @@ impl ThreeShards {
             let epoch = self.topology.epoch();
             let report = NodeReport {
                 node: id(node),
-                incarnation: incarnation(),
+                incarnation: 1,
                 epoch,
                 offset: Some(0),
-                contact: None,
+                contact: PrimaryContact::default(),
                 stream_epoch: None,
             };
             self.orchestrator.handle_report(now, &self.topology, report);
@@ -172,7 +167,21 @@ fn without_the_setting_a_shard_serves_alone() {
     let mut cluster = ThreeShards::start(None);
     cluster.unreachable = BTreeSet::from([1, 2]);
     cluster.run(15_000);
-    assert!(cluster.is_serving() && !cluster.is_suspended() && !cluster.topology.uses_abandonment());
+    assert!(cluster.is_serving() && !cluster.is_suspended());
+}
+
+#[test]
+fn a_node_with_another_protocol_version_keeps_its_slots_while_it_runs() {
+    let mut cluster = ThreeShards::start(Some(DELAY));
+    cluster.unreachable = BTreeSet::from([1, 2]);
+    for _ in 0..30 {
+        cluster.orchestrator.note_other_version(cluster.now, id(3));
+        cluster.run(1000);
+    }
+    cluster.run(8000);
+    assert!(!cluster.is_suspended() && cluster.topology.shard(SHARD).is_some(), "it has the time to restart");
+    cluster.run(2000);
+    assert_eq!(cluster.topology.shard(SHARD), None);
 }
 
 #[test]
@@ -214,9 +223,7 @@ fn a_restarted_voter_waits_for_the_promises_that_it_has_forgotten() {
     cluster.unreachable = BTreeSet::from([1]);
     cluster.run(11_000);
     cluster.unreachable.insert(2);
-    cluster
-        .leases
-        .insert(2, ShardLeases::new(cluster.now, (id(2), incarnation()), true).with_abandon_delay(Some(DELAY)));
+    cluster.leases.insert(2, ShardLeases::new(cluster.now, (id(2), 1), true).with_abandon_delay(Some(DELAY)));
     cluster.run(8000);
     assert!(cluster.topology.shard(SHARD).unwrap().has_valid_primary());
     cluster.run(2000);

@@ -51,11 +51,16 @@ impl GrowingCluster {
 
     fn change_roles(&mut self) -> bool {
         self.now += Duration::from_millis(100);
-        self.orchestrator.confirm_leadership(self.now);
         let epoch = self.topology.epoch();
         for node in self.topology.nodes().keys() {
-            let report =
-                NodeReport { node: *node, incarnation: 1, epoch, offset: Some(0), contact: None, stream_epoch: None };
+            let report = NodeReport {
+                node: *node,
+                incarnation: 1,
+                epoch,
+                offset: Some(0),
+                contact: Default::default(),
+                stream_epoch: None,
+            };
             self.orchestrator.handle_report(self.now, &self.topology, report);
         }
         let members = MemberNumbers { voters: BTreeSet::from([1]), ..MemberNumbers::default() };

@@ -1,13 +1,12 @@
 //! The simulated cluster.
 
+mod events;
 mod invariants;
+mod leases;
 
-use super::super::{
-    MemberNumbers, NodeReport, Orchestrator, OrchestratorSettings, ProposedChange, ReportReply, VoterChange,
-};
+use super::super::{MemberNumbers, NodeReport, Orchestrator, OrchestratorSettings, ProposedChange, VoterChange};
 use crate::id::{Id, ShardId};
-use crate::primary_lease::PrimaryLease;
-use crate::slot_ranges::SlotRanges;
+use crate::shard_lease::{LeaseView, ShardLeases};
 use crate::topology::{NodeEndpoint, NodeFacts, Shard, Topology, TopologyChange};
 use larder_testing::Random;
 use larder_wire::slot::Slot;
@@ -20,7 +19,7 @@ use std::time::Duration;
 const STEP: Duration = Duration::from_millis(50);
 
 /// Steps between two reports of a node.
-const REPORT_EVERY: u64 = 3;
+const REPORT_EVERY: u64 = 5;
 
 /// Every cluster must become stable within this many steps.
 const REST_STEPS_MAX: usize = 60_000;
@@ -39,11 +38,13 @@ pub(super) struct World {
     /// decisions need a majority of both sets.
     joint: Option<BTreeSet<u64>>,
     leader: Option<(Id, Orchestrator)>,
-    /// A former leader that has not noticed its loss of leadership, and until when.
-    stale: Option<(Id, Orchestrator, Duration)>,
+    /// The messages about leases, by the step in which they arrive.
+    in_flight: BTreeMap<u64, Vec<leases::Envelope>>,
     /// When the next election may succeed.
     election: Duration,
     nodes: BTreeMap<Id, SimulatedNode>,
+    /// The nodes that have had each Raft number. The topology would search all nodes.
+    ids_by_number: BTreeMap<u64, Id>,
     /// When each node last reported.
     last_reports: BTreeMap<Id, Duration>,
     /// The writes that were acknowledged at `quorum`.
@@ -90,7 +91,13 @@ struct SimulatedNode {
     number: Option<u64>,
     /// The topology as this node knows it.
     view: Arc<Topology>,
-    lease: PrimaryLease,
+    /// The voters as this node knows them; empty while they change.
+    voters: BTreeSet<u64>,
+    leases: ShardLeases,
+    /// The latest epoch whose lease the node has given up.
+    relinquished_epoch: u64,
+    /// The speed of its clock, in thousandths.
+    clock_rate: u32,
     hand_over_to: Option<Id>,
     /// The writes of its shard, and the primary they come from.
     writes: Vec<u64>,
@@ -126,9 +133,10 @@ impl World {
             members: MemberNumbers { voters: (1..=first).collect(), ..MemberNumbers::default() },
             joint: None,
             leader: None,
-            stale: None,
+            in_flight: BTreeMap::new(),
             election: Duration::ZERO,
             nodes: BTreeMap::new(),
+            ids_by_number: BTreeMap::new(),
             last_reports: BTreeMap::new(),
             acknowledged: BTreeMap::new(),
             checked: BTreeSet::new(),
@@ -186,13 +194,17 @@ impl World {
         let address = address.unwrap_or(NodeEndpoint { host: "10.0.0.1".into(), port, bus_port: 10_000 + port });
         let zone = ["a", "b", "c"][self.random.below(3)].to_owned();
         let facts = NodeFacts { address, incarnation: 1, is_witness, weight: 100, zone, client_ports: None };
+        let clock_rate = 970 + self.random.below(61) as u32;
         let node = SimulatedNode {
             is_alive: true,
             group: 0,
             facts,
             number: None,
             view: Arc::default(),
-            lease: PrimaryLease::default(),
+            voters: BTreeSet::new(),
+            leases: ShardLeases::new(leases::clock_at(self.now, clock_rate), (id, 1), false),
+            relinquished_epoch: 0,
+            clock_rate,
             hand_over_to: None,
             writes: Vec::new(),
             source: None,
@@ -215,7 +227,8 @@ impl World {
     /// Finds a node by its Raft number. A founding node may not have registered yet.
     fn numbered(&self, number: u64) -> Option<Id> {
         let first = || self.nodes.iter().find(|(_, node)| node.number == Some(number)).map(|(id, _)| *id);
-        self.truth.node_by_number(number).map(|(id, _)| id).or_else(first)
+        let has_number = |id: &Id| self.truth.node(*id).is_some_and(|node| node.number == number);
+        self.ids_by_number.get(&number).copied().filter(has_number).or_else(first)
     }
 
     /// Whether a node can reach a majority of the voters.
@@ -246,6 +259,9 @@ impl World {
                     // The other members may have died just now.
                     self.allow_loss(*shard);
                 }
+                if let TopologyChange::Join { node, .. } = change {
+                    self.ids_by_number.insert(self.truth.nodes()[node].number, *node);
+                }
                 self.stats.changes += 1;
                 self.stats.promotions += u64::from(matches!(change, TopologyChange::Promote { .. }));
                 if let TopologyChange::EndMove { slots, .. } = change {
@@ -262,6 +278,7 @@ impl World {
         self.stats.steps += 1;
         self.elect();
         self.spread();
+        self.renew_leases();
         self.report();
         self.lead();
         let ids: Vec<Id> = self.nodes.keys().copied().collect();
@@ -307,9 +324,8 @@ impl World {
         if leads {
             return;
         }
-        if let Some((id, orchestrator)) = self.leader.take() {
+        if self.leader.take().is_some() {
             self.election = self.now + STEP * (8 + self.random.below(12) as u32);
-            self.stale = Some((id, orchestrator, self.now + 2 * (self.election - self.now)));
         }
         if self.now < self.election {
             return;
@@ -326,66 +342,46 @@ impl World {
     /// Copies the log to the nodes that the leader reaches, to some of them late.
     fn spread(&mut self) {
         let Some(leader) = self.leader.as_ref().map(|(id, _)| *id) else { return };
-        let ids: Vec<Id> = self.nodes.keys().copied().collect();
-        for id in ids {
-            if self.reaches(id, leader) && (id == leader || self.random.below(3) > 0) {
-                self.node(id).view = self.truth.clone();
+        let voters = if self.joint.is_some() { BTreeSet::new() } else { self.members.voters.clone() };
+        let view = LeaseView::new(self.truth.clone(), voters.clone());
+        let group = self.nodes[&leader].group;
+        for (id, node) in &mut self.nodes {
+            let is_behind = node.view.epoch() != self.truth.epoch() || node.voters != voters;
+            if is_behind && node.is_alive && node.group == group && (*id == leader || self.random.below(3) > 0) {
+                node.view = self.truth.clone();
+                node.voters.clone_from(&voters);
+                node.leases.set_view(node.clock(self.now), view.clone());
             }
         }
     }
 
     /// Lets nodes register and report.
     fn report(&mut self) {
-        let leader = self.leader.as_ref().map(|(id, _)| *id);
-        self.stale.take_if(|(_, _, until)| *until < self.now);
-        let ids: Vec<Id> = self.nodes.keys().copied().collect();
-        for id in ids {
+        let Some(leader) = self.leader.as_ref().map(|(id, _)| *id) else { return };
+        let due = self.nodes.iter().filter(|(_, node)| node.reports_at == self.stats.steps % REPORT_EVERY);
+        let due: Vec<Id> = due.map(|(id, _)| *id).filter(|id| self.reaches(*id, leader)).collect();
+        for id in due {
             let node = &self.nodes[&id];
-            if self.stats.steps % REPORT_EVERY != node.reports_at {
-                continue;
-            }
-            if !leader.is_some_and(|leader| self.reaches(id, leader)) {
-                self.report_to_stale(id);
-                continue;
-            }
-            let (facts, number, offset, epoch) = (node.facts.clone(), node.number, node.offset(), node.view.epoch());
-            if self.truth.node(id).is_none_or(|known| known.facts != facts) {
-                self.propose(id, &TopologyChange::Join { node: id, number, facts });
+            if self.truth.node(id).is_none_or(|known| known.facts != node.facts) {
+                self.propose(id, &TopologyChange::Join { node: id, number: node.number, facts: node.facts.clone() });
                 continue;
             }
             self.last_reports.insert(id, self.now);
             let report = NodeReport {
                 node: id,
-                incarnation: facts.incarnation,
-                epoch,
-                offset,
-                contact: None,
+                incarnation: node.facts.incarnation,
+                epoch: node.view.epoch(),
+                offset: node.offset(),
+                contact: node.leases.primary_contact(node.clock(self.now)),
                 stream_epoch: None,
             };
-            let (now, truth) = (self.now, self.truth.clone());
-            let reply = self.leader.as_mut().map(|(_, orchestrator)| orchestrator.handle_report(now, &truth, report));
+            let Some((_, orchestrator)) = &mut self.leader else { return };
+            let reply = orchestrator.handle_report(self.now, &self.truth, report);
             // Some replies are lost.
             if self.random.below(10) > 0 {
-                let reply: ReportReply = reply.unwrap_or_default();
-                let node = self.node(id);
-                node.lease.renew(now, &reply, OrchestratorSettings::default().lease);
-                node.hand_over_to = reply.hand_over_to;
+                self.node(id).hand_over_to = reply.hand_over_to;
             }
         }
-    }
-
-    /// A reachable former leader still replies, with what it knows.
-    fn report_to_stale(&mut self, id: Id) {
-        let Some(stale) = self.stale.as_ref().map(|(stale, _, _)| *stale).filter(|stale| self.reaches(id, *stale))
-        else {
-            return;
-        };
-        let (node, view) = (&self.nodes[&id], self.nodes[&stale].view.clone());
-        let (incarnation, epoch, offset) = (node.facts.incarnation, node.view.epoch(), node.offset());
-        let report = NodeReport { node: id, incarnation, epoch, offset, contact: None, stream_epoch: None };
-        let now = self.now;
-        let reply = self.stale.as_mut().map(|(_, orchestrator, _)| orchestrator.handle_report(now, &view, report));
-        self.node(id).lease.renew(now, &reply.unwrap_or_default(), OrchestratorSettings::default().lease);
     }
 
     /// The leader makes its decisions.
@@ -398,7 +394,6 @@ impl World {
         }
         let Some((id, orchestrator)) = &mut self.leader else { return };
         let id = *id;
-        orchestrator.confirm_leadership(self.now);
         let proposed = orchestrator.decide(self.now, &self.truth, &self.members);
         for change in proposed {
             match change {
@@ -445,10 +440,10 @@ impl World {
         if shard.primary != id {
             return self.follow(id, shard_id, shard.epoch, shard.primary);
         }
-        if node.lease.has_relinquished(shard.epoch) {
+        if shard.epoch <= node.relinquished_epoch {
             return self.settle_hand_over(id, shard_id, shard);
         }
-        if node.lease.writable_shard(self.now, &view, id).is_none() {
+        if node.served_shard(self.now).is_none() {
             return;
         }
         let source = (shard_id, shard.epoch, node.facts.incarnation);
@@ -601,7 +596,9 @@ impl World {
         let Some(shard) = view.shard(shard_id) else { return };
         if self.has_caught_up(to, id) && shard.in_sync.contains(&to) {
             // The node accepts no more writes, whether or not it learns that the change was applied.
-            self.node(id).lease.relinquish(shard.epoch);
+            let node = self.node(id);
+            node.relinquished_epoch = shard.epoch;
+            node.leases.relinquish(shard.epoch);
             self.settle_hand_over(id, shard_id, shard);
         }
     }
@@ -611,203 +608,6 @@ impl World {
     fn settle_hand_over(&mut self, id: Id, shard_id: ShardId, shard: &Shard) {
         let to = self.nodes[&id].hand_over_to.filter(|to| shard.in_sync.contains(to)).unwrap_or(id);
         self.propose(id, &TopologyChange::Promote { shard: shard_id, epoch: shard.epoch, node: to, forced: false });
-    }
-
-    /// Triggers a random event.
-    pub fn random_event(&mut self) {
-        let ids: Vec<Id> = self.nodes.keys().copied().collect();
-        let id = ids[self.random.below(ids.len())];
-        match self.random.below(29) {
-            0..4 => self.kill(id),
-            4..9 => self.restart_some(),
-            9..11 => self.kill_leader(),
-            11 => self.split(),
-            12..15 => self.nodes.values_mut().for_each(|node| node.group = 0),
-            15 | 16 if self.nodes.len() < self.nodes_max => drop(self.add_node()),
-            17 => self.drain(id),
-            18 => self.operate(&TopologyChange::SetLeaving { node: id, is_leaving: false }),
-            19 if self.cluster_survives(id) => drop(self.replace(id)),
-            21 | 22 => drop(self.place_slots(id)),
-            23 => {
-                let slots = self.random_slots();
-                self.operate(&TopologyChange::ReleaseSlots { slots });
-            }
-            24 => {
-                let primary = ids[self.random.below(ids.len())];
-                self.replicate(id, primary);
-            }
-            25 => self.operate(&TopologyChange::PlaceAutomatically),
-            26.. if self.nodes[&id].is_alive => self.stop(id),
-            _ => self.forget(id),
-        }
-    }
-
-    fn random_slots(&mut self) -> SlotRanges {
-        let first = self.random.below(16_000);
-        let len = self.random.below(384);
-        Slot::all().skip(first).take(1 + len).collect()
-    }
-
-    /// An operator places some slots in the shard of a node.
-    pub fn place_slots(&mut self, primary: Id) -> SlotRanges {
-        let slots = self.random_slots();
-        let may_assign = self.leader.as_ref().is_some_and(|(_, leader)| leader.may_assign_slots(self.now, &self.truth));
-        if may_assign {
-            self.operate(&TopologyChange::PlaceSlots { slots: slots.clone(), primary, may_move: true });
-        }
-        slots
-    }
-
-    /// An operator makes a node a replica.
-    fn replicate(&mut self, node: Id, primary: Id) {
-        if self.has_predecessor(node) {
-            return;
-        }
-        let former = self.truth.node(node).and_then(|node| node.shard);
-        self.operate(&TopologyChange::Replicate { node, primary });
-        // The other members may have died just now.
-        former.into_iter().for_each(|former| self.allow_loss(former));
-    }
-
-    /// Lets the cluster place everything again.
-    pub fn place_automatically(&mut self) {
-        self.steps_until(|world| world.leader.is_some());
-        self.operate(&TopologyChange::PlaceAutomatically);
-    }
-
-    pub fn manual_slots(&self) -> &SlotRanges {
-        self.truth.manual_slots()
-    }
-
-    /// The slots in the shard of a node.
-    pub fn owned_by(&self, id: Id) -> SlotRanges {
-        self.truth.node(id).and_then(|node| node.shard).map_or_else(SlotRanges::default, |id| self.truth.slots_of(id))
-    }
-
-    /// Whether a majority of the voters remains if this node is lost for good. Otherwise
-    /// the whole cluster would be lost.
-    fn cluster_survives(&self, id: Id) -> bool {
-        let lives = |voter: &&u64| {
-            let other = self.numbered(**voter).filter(|other| *other != id);
-            other.and_then(|other| self.nodes.get(&other)).is_some_and(|node| node.is_alive)
-        };
-        let voters = &self.members.voters;
-        let left = voters.iter().filter(lives).count();
-        self.joint.is_none() && left + 1 >= voters.len() && 2 * left > voters.len()
-    }
-
-    fn operate(&mut self, change: &TopologyChange) {
-        if let Some(leader) = self.leader.as_ref().map(|(id, _)| *id) {
-            self.propose(leader, change);
-        }
-    }
-
-    pub fn drain(&mut self, id: Id) {
-        self.operate(&TopologyChange::SetLeaving { node: id, is_leaving: true });
-    }
-
-    /// Whether the cluster still knows an earlier node at the address of this one. While this one has no role, it shows that the
-    /// earlier one is gone.
-    fn has_predecessor(&self, id: Id) -> bool {
-        let Some(node) = self.nodes.get(&id) else { return false };
-        self.truth.nodes().iter().any(|(other, it)| *other != id && it.facts.address == node.facts.address)
-    }
-
-    /// Removes a drained node from the cluster.
-    fn forget(&mut self, id: Id) {
-        let is_drained = self.truth.node(id).is_some_and(|node| node.is_leaving && node.shard.is_none());
-        let next_voters = self.joint.iter().flatten();
-        let voters: Vec<u64> = self.members.voters.iter().chain(next_voters).copied().collect();
-        let votes = self.truth.node(id).is_some_and(|node| voters.contains(&node.number));
-        if is_drained
-            && !votes
-            && !self.has_predecessor(id)
-            && self.leader.as_ref().is_some_and(|(leader, _)| *leader != id)
-        {
-            self.operate(&TopologyChange::Forget { node: id, forced: false });
-            if self.truth.node(id).is_none() {
-                self.nodes.remove(&id);
-            }
-        }
-    }
-
-    fn split(&mut self) {
-        let ids: Vec<Id> = self.nodes.keys().copied().collect();
-        for id in ids {
-            let group = self.random.below(3) as u8 / 2;
-            self.node(id).group = group;
-        }
-    }
-
-    fn kill_leader(&mut self) {
-        if let Some(id) = self.leader.as_ref().map(|(id, _)| *id) {
-            self.kill(id);
-        }
-    }
-
-    /// Kills a node. Its data is lost.
-    pub fn kill(&mut self, id: Id) {
-        self.leader.iter_mut().for_each(|(_, orchestrator)| orchestrator.note_gone(id));
-        let node = self.node(id);
-        node.is_alive = false;
-        node.stops_at = None;
-        node.writes.clear();
-        (node.source, node.is_loading) = (None, false);
-        if let Some(shard) = self.truth.node(id).and_then(|node| node.shard) {
-            self.allow_loss(shard);
-        }
-    }
-
-    /// If no member that could become primary is left, the acknowledged writes may be lost. The
-    /// guarantee only covers a minority.
-    fn allow_loss(&mut self, id: ShardId) {
-        let Some(shard) = self.truth.shard(id) else { return };
-        let acknowledged = self.acknowledged.get(&id).map_or(&[][..], |writes| writes);
-        // A restarted node only counts once the topology has its new incarnation.
-        let is_known = |id: &Id, node: &SimulatedNode| {
-            self.truth.node(*id).is_some_and(|known| known.facts.incarnation == node.facts.incarnation)
-        };
-        let is_whole = |id: &Id| {
-            let node = self.nodes.get(id).filter(|node| node.is_alive && is_known(id, node));
-            node.is_some_and(|node| node.writes.starts_with(acknowledged))
-        };
-        if !shard.members().any(|id| shard.has_complete_copy(id) && is_whole(&id)) {
-            self.acknowledged.remove(&id);
-            self.stats.losses += 1;
-        }
-    }
-
-    /// Restarts a node.
-    pub fn restart(&mut self, id: Id) {
-        let node = self.node(id);
-        node.is_alive = true;
-        node.facts.incarnation += 1;
-        node.lease = PrimaryLease::default();
-        node.hand_over_to = None;
-        node.required_acks.clear();
-        node.fenced.clear();
-    }
-
-    fn restart_some(&mut self) {
-        let dead: Vec<Id> = self.nodes.iter().filter(|(_, node)| !node.is_alive).map(|(id, _)| *id).collect();
-        if !dead.is_empty() {
-            let id = dead[self.random.below(dead.len())];
-            self.restart(id);
-        }
-    }
-
-    /// Restarts all dead nodes, and ends all partitions.
-    pub fn heal(&mut self) {
-        let ids: Vec<Id> = self.nodes.keys().copied().collect();
-        for id in ids {
-            self.node(id).group = 0;
-            if self.nodes[&id].stops_at.is_some() {
-                self.kill(id);
-            }
-            if !self.nodes[&id].is_alive {
-                self.restart(id);
-            }
-        }
     }
 
     /// Steps until nothing changes any more, and checks the final state.
@@ -832,11 +632,7 @@ impl World {
 
     /// Whether every slot has a node that accepts writes.
     pub fn serves_all(&self) -> bool {
-        let holds = |(id, node): (&Id, &SimulatedNode)| {
-            let held = node.lease.writable_shard(self.now, &node.view, *id).map(|(shard, _)| shard);
-            held.filter(|_| node.is_alive)
-        };
-        let holding: BTreeSet<ShardId> = self.nodes.iter().filter_map(holds).collect();
+        let holding: BTreeSet<ShardId> = self.nodes.values().filter_map(|node| node.served_shard(self.now)).collect();
         self.truth.slots().iter().all(|(_, owner)| owner.is_some_and(|owner| holding.contains(&owner)))
     }
 

@@ -1,7 +1,6 @@
 //! Negative entries: deletion by pattern, and the markers of frameworks.
 
 use super::*;
-use larder_cluster::version::{ProtocolVersion, marked_incarnation};
 use larder_store::StoreOptions;
 
 const RULE: &str = "absent-value none negative-ttl 5s";
@@ -70,24 +69,4 @@ fn a_conditional_write_of_a_marker_is_no_lock() {
     test.client.check("JSON.SET hot:1 $ null NX", "+OK");
     test.client.check("TTL hot:1", ":5");
     test.client.check("DBSIZE", ":0");
-}
-
-#[test]
-fn a_cluster_with_an_older_node_refuses_absent_marker() {
-    /// The incarnation of a version that knows `evict`, and no later field.
-    const OLDER: u64 = 0xcc45_02a5_5e00_0001;
-    let mut client = TestClient::in_cluster();
-    (2..=4).for_each(|number| client.register(number, marked_incarnation(1)));
-    client.register(5, OLDER);
-    assert_eq!(client.node.cluster.view().topology.version(), ProtocolVersion::EVICT_FIELD);
-    client.check(
-        "CACHE.RULE SET hot: absent-marker json negative-ttl 5s",
-        "-ERR a node of the cluster runs an earlier version, which lacks the field absent-marker: upgrade it first",
-    );
-    assert!(!client.connect().run(&format!("CACHE.RULE SET hot: {RULE}")).contains("earlier version"));
-    // The next version knows it, but not the fields that came later.
-    client.register(5, OLDER + (1 << 24));
-    assert_eq!(client.node.cluster.view().topology.version(), ProtocolVersion::LEASE_CONTRACT);
-    client.register(5, marked_incarnation(1));
-    assert_eq!(client.node.cluster.view().topology.version(), ProtocolVersion::MARKED_MAX);
 }

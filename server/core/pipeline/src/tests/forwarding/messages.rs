@@ -1,27 +1,14 @@
 //! Which nodes get a published message.
 
 use super::*;
-use larder_cluster::version::ProtocolVersion;
 
 #[test]
 fn a_message_goes_to_every_other_node() {
     let mut client = client();
-    client.node.cluster.set_running_version(Some(ProtocolVersion::CURRENT));
     client.check("PUBLISH c m", ":0");
     let sent = outgoing(&mut client);
     assert_eq!(shown(&sent), [2, 3, 4, 5].map(|node| (node, "CLUSTER DELIVER c m".to_owned())));
     assert!(sent.iter().all(|one| one.reply_handle.is_none()));
-}
-
-#[test]
-fn beside_older_nodes_replicas_get_a_message_from_their_primary() {
-    let mut client = client();
-    for version in [None, Some(ProtocolVersion::MARKED_MAX)] {
-        client.node.cluster.set_running_version(version);
-        client.check("PUBLISH c m", ":0");
-        // The primary of the other shard, and the witness, which has no shard.
-        assert_eq!(shown(&outgoing(&mut client)), [3, 5].map(|node| (node, "PUBLISH c m".to_owned())));
-    }
 }
 
 #[test]

@@ -56,8 +56,6 @@ pub(super) struct Publisher<'a> {
     stuck: Option<(Vec<LogPlace>, String, u32)>,
     lag: LagMeter,
     coverage: Coverage,
-    /// Whether no batch has had that coverage yet.
-    has_new_versions: bool,
     /// The last ticket that a batch without a problem answers.
     answered: u64,
     /// The ticket and the problem in the last batch.
@@ -84,7 +82,6 @@ impl<'a> Publisher<'a> {
             stuck: None,
             lag: LagMeter::new(capture.lag_max(), Instant::now()),
             coverage: Coverage::default(),
-            has_new_versions: false,
             answered: 0,
             synced: 0,
             problem: None,
@@ -237,7 +234,6 @@ impl<'a> Publisher<'a> {
         self.wide.retain(|id, _| coverage.dependents.contains_key(id));
         self.wide_log_due.retain(|id, _| coverage.dependents.contains_key(id));
         self.coverage = coverage;
-        self.has_new_versions = true;
         self.report_due = None;
     }
 
@@ -296,7 +292,6 @@ impl<'a> Publisher<'a> {
             }
             let batch = FeedBatch {
                 span: self.take_span(std::mem::take(&mut is_first), is_last),
-                has_new_versions: std::mem::take(&mut self.has_new_versions),
                 has_lost_changes: self.places().is_empty(),
                 definition: self.coverage.definition,
                 changes: part,

@@ -40,12 +40,8 @@ impl World {
 
     /// Checks that no slot has two nodes that would accept a write.
     pub(super) fn check_owners(&self) {
-        let holders: Vec<(Id, ShardId, &SimulatedNode)> = self
-            .nodes
-            .iter()
-            .filter(|(_, node)| node.is_alive)
-            .filter_map(|(id, node)| Some((*id, node.lease.writable_shard(self.now, &node.view, *id)?.0, node)))
-            .collect();
+        let holders: Vec<(Id, ShardId, &SimulatedNode)> =
+            self.nodes.iter().filter_map(|(id, node)| Some((*id, node.served_shard(self.now)?, node))).collect();
         let mut by_shard: BTreeMap<ShardId, Id> = BTreeMap::new();
         for (id, shard, _) in &holders {
             if let Some(other) = by_shard.insert(*shard, *id) {

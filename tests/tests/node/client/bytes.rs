@@ -1,4 +1,4 @@
-//! The part of the released API that rustdoc does not list, so that `tests/released/api.py` cannot see it.
+//! The comparisons of the client's `Bytes` with texts and slices.
 
 use larder_client::resp::Bytes;
 
