@@ -12,7 +12,7 @@ replicas: 0
 
 image:
   repository: larder
-  # The default is the version of the application.
+  # The default is the version of the application. Different versions form no cluster, so after a change, delete all its pods at once.
   tag: ""
   pullPolicy: IfNotPresent
   pullSecrets: []

@@ -1,14 +1,14 @@
 //! Clusters of running nodes: they form, stay available when nodes die, hang or move, and lose no acknowledged write.
 //!
 //! * `LARDER_TEST_REPLAY=7` repeats the random choices, though not their timing. Every seed is printed.
-//! * `LARDER_TEST_KILLS=50 cargo test -p larder-tests --test faults many_kills -- --ignored --nocapture` measures how long
+//! * `LARDER_TEST_KILLS=50 cargo test --workspace --test faults many_kills -- --ignored --nocapture` measures how long
 //!   a slot cannot be written to when its primary is killed.
-//! * `LARDER_TEST_MINUTES=30 cargo test -p larder-tests --test faults many_faults -- --ignored --nocapture` injects
+//! * `LARDER_TEST_MINUTES=30 cargo test --workspace --test faults many_faults -- --ignored --nocapture` injects
 //!   faults for that long. Tests of network faults create their own namespaces, so they need root or `unshare -Ur`.
 //!   Otherwise they are ignored.
-//! * `cargo test -p larder-tests --test faults at_each_step -- --ignored --nocapture` interrupts slot migrations at
+//! * `cargo test --workspace --test faults at_each_step -- --ignored --nocapture` interrupts slot migrations at
 //!   each step, in each way.
-//! * `LARDER_TEST_SEEDS=50 LARDER_TEST_EVENTS=9 cargo test -p larder-tests --test faults life::` plays more and longer lives.
+//! * `LARDER_TEST_SEEDS=50 LARDER_TEST_EVENTS=9 cargo test --workspace --test faults life::` plays more and longer lives.
 //!
 //! The nodes of a cluster are many processes, so each test waits for a permit, see `larder_tests::concurrency`. Only with
 //! `LARDER_TEST_LONG=1` do clients write at full speed, and do all nodes have the server's default timeouts.

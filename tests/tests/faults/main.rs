@@ -1,6 +1,6 @@
 //! Clusters, replication chains and sites whose nodes are killed, stopped and cut off.
 //!
-//! `cargo test -p larder-tests --test faults` runs a test for each kind of fault, and those of single features. `tests/long`
+//! `cargo test --workspace --test faults` runs a test for each kind of fault, and those of single features. `tests/long`
 //! adds the ignored ones: variations, random mixes of faults, and limits on durations.
 //!
 //! | Fault | Module | Start of the test's name |

@@ -1,6 +1,6 @@
 //! Capture: nodes that follow the log of PostgreSQL, MariaDB or SQLite.
 //!
-//! Run them with `cargo test -p larder-tests --test integrations capture::`. The head of `tests/src/database.rs` says how
+//! Run them with `cargo test --workspace --test integrations capture::`. The head of `tests/src/database.rs` says how
 //! to run them with MySQL, or with another PostgreSQL.
 #![cfg(unix)]
 

@@ -1,6 +1,6 @@
 //! Read-through: nodes that load keys from an HTTP server, SQLite, PostgreSQL and MariaDB.
 //!
-//! Run them with `cargo test -p larder-tests --test integrations origin::`.
+//! Run them with `cargo test --workspace --test integrations origin::`.
 //! Tests of a database that is not installed are ignored, unless `CI` is set.
 #![cfg(unix)]
 

@@ -1,6 +1,6 @@
 //! Traces for OpenTelemetry: what a collector receives, and that a node does not depend on it.
 //!
-//! Run them with `cargo test -p larder-tests --test integrations traces::`.
+//! Run them with `cargo test --workspace --test integrations traces::`.
 #![cfg(unix)]
 
 use larder_testing::certificates::Authority;

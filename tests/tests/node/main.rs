@@ -1,7 +1,7 @@
 //! Tests of running nodes that take seconds: commands, clients, files, limits and the manual's tutorials.
 //!
 //! They are one program, so that they are linked once and run side by side. To run one module:
-//! `cargo test -p larder-tests --test node strings::`.
+//! `cargo test --workspace --test node strings::`.
 
 mod accepting;
 mod admin_access;

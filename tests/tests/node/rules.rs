@@ -197,7 +197,7 @@ fn flood_with_misses(node: &Node, random_keys: usize) -> MissFlood {
     }
 }
 
-/// `LARDER_RANDOM_KEYS=1000000 cargo test -p larder-tests --test node rules:: -- --nocapture random_keys` asks for a million.
+/// `LARDER_RANDOM_KEYS=1000000 cargo test --workspace --test node rules:: -- --nocapture random_keys` asks for a million.
 #[test]
 #[ignore = "a variation; tests/long runs it"]
 fn random_keys_never_reach_a_guarded_database() {

@@ -1,7 +1,7 @@
 //! The release soak test: random faults for a configurable time, while clients write at `quorum`.
 //!
 //! ```sh
-//! LARDER_TEST_SECONDS=1200 cargo test -p larder-tests --test soak -- --nocapture
+//! LARDER_TEST_SECONDS=1200 cargo test --workspace --test soak -- --nocapture
 //! ```
 //!
 //! One half of the time belongs to a primary with two replicas outside a cluster, the other to a cluster of six nodes. In each round

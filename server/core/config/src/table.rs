@@ -328,8 +328,7 @@ settings! {
     // Logging and monitoring.
     /// The lowest level that is logged.
     loglevel: LogLevel = watch("loglevel", choice("notice", LogLevel::NAMES)),
-    /// The log file; empty means standard output. A relative path is relative to `dir`, unless the file exists in the
-    /// folder in which the node starts.
+    /// The log file; empty means standard output. A relative path is relative to `dir`.
     logfile: Option<PathBuf> = watch("logfile", text("")).restart(),
     /// The format of the log: `text` for people, or `json` with one object per line. Valkey's `legacy` and `logfmt`
     /// mean `text`.

@@ -65,6 +65,14 @@ pub fn commands(node: &mut TestClient) -> Vec<Command> {
     let mut all = Vec::new();
     let docs = node.call("COMMAND DOCS");
     add_commands(node, docs.as_slice().unwrap(), &mut all);
+    // Internal subcommands are only described when they are asked for by name.
+    for name in node.call("COMMAND LIST FILTERBY PATTERN cluster|*").as_slice().unwrap().iter().map(render) {
+        if !all.iter().any(|command| command.name == name) {
+            let docs = node.call(&format!("COMMAND DOCS {name}"));
+            add_commands(node, docs.as_slice().unwrap(), &mut all);
+        }
+    }
+    assert!(all.iter().any(|command| command.name == "cluster|export"));
     assert!(all.len() > 400, "only {} commands", all.len());
     all
 }

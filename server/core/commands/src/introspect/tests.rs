@@ -99,3 +99,12 @@ fn getkeys_finds_the_keys() {
     }
     client.check("COMMAND GETKEYS", "-ERR wrong number of arguments for 'command|getkeys' command");
 }
+
+#[test]
+fn internal_subcommands_are_in_neither_the_docs_nor_the_help() {
+    let mut client = TestClient::in_cluster();
+    let docs = client.run("COMMAND DOCS cluster");
+    assert!(docs.contains("cluster|nodes") && !docs.contains("cluster|forward"), "{docs}");
+    let help = client.run("CLUSTER HELP");
+    assert!(help.contains("NODES") && !help.contains("FORWARD"), "{help}");
+}
