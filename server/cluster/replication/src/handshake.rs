@@ -425,7 +425,8 @@ mod tests {
         let noauth = "-NOAUTH Authentication required.";
         let known = sent(&[noauth, "+OK"]);
         assert_eq!(known[1..], [format!("CLUSTER PEER {ID} p"), "REPLCONF listening-port 0".into()]);
-        assert_eq!(sent(&[noauth, "-ERR unknown subcommand 'PEER'", "+OK"])[2], "AUTH secret");
+        let (_, refused) = run_handshake(options.clone(), &[noauth, "-ERR no"]);
+        assert_eq!(refused, Err(HandshakeError(r#"answered CLUSTER PEER with "ERR no""#.into())));
     }
 
     #[test]

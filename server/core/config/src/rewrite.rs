@@ -302,9 +302,9 @@ mod tests {
         live.rewrite().unwrap();
         assert_eq!(
             file.text(),
-            "[[rule]] # mine\nprefix = \"hot:\"\nlease = true # why\n\n\n# an API\n[[rule]]\nprefix = \"api:\"\n\
-             lease = \"on\"\nttl-jitter = \"5%\"\n\n[memory]\nmaxmemory = \"1gb\"\n\n[[rule]]\n\
-             prefix = \"a \\\"b\\\":\"\nlease = \"on\"\n\n[[rule]]\nprefix = \"new:\"\nmax-entries = \"5\"\n"
+            "[[rule]] # mine\nprefix = \"hot:\"\nlease = true # why\n\n# an API\n[[rule]]\nprefix = \"api:\"\n\
+             lease = \"on\"\nttl-jitter = \"5%\"\n\n[[rule]]\nprefix = 'a \"b\":'\nlease = \"on\"\n\n\
+             [[rule]]\nprefix = \"new:\"\nmax-entries = \"5\"\n\n[memory]\nmaxmemory = \"1gb\"\n"
         );
         assert_eq!(file.start(Vec::new()).config().rule, now);
         let file = TempConfigFile::new(

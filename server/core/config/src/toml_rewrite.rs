@@ -3,7 +3,7 @@
 use super::table::SettingId;
 use super::value::{RuleLine, SettingValue};
 use super::{quoting, toml_file};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
 use toml_edit::{ArrayOfTables, DocumentMut, Item, Table, TableLike, Value};
 
@@ -13,12 +13,11 @@ use toml_edit::{ArrayOfTables, DocumentMut, Item, Table, TableLike, Value};
 /// compares the values.
 pub fn rewrite(text: &str, changes: &[(SettingId, SettingValue)]) -> Option<String> {
     let mut document: DocumentMut = text.parse().ok()?;
+    // In a file without settings, all comments count as its end.
+    let mut new = if document.is_empty() { std::mem::take(&mut document).to_string() } else { String::new() };
     for (id, value) in changes {
         match (item_of(&mut document, *id), value) {
-            (Some(Item::ArrayOfTables(tables)), SettingValue::Rules(rules)) => {
-                let comments = set_rules(tables, rules)?;
-                document.set_trailing(comments + document.trailing().as_str()?);
-            }
+            (Some(Item::ArrayOfTables(tables)), SettingValue::Rules(rules)) => set_rules(tables, rules)?,
             (Some(item), _) => replace(item, literal(value)),
             (None, SettingValue::Rules(rules)) if !rules.is_empty() => {
                 document.insert("rule", Item::ArrayOfTables(rules.iter().map(rule_table).collect()));
@@ -29,7 +28,15 @@ pub fn rewrite(text: &str, changes: &[(SettingId, SettingValue)]) -> Option<Stri
             }
         }
     }
-    Some(document.to_string())
+    if !new.is_empty() && !new.ends_with('\n') {
+        new.push('\n');
+    }
+    new += &document.to_string();
+    // Comments within a value that was replaced, or above a rule that was removed, go to the end.
+    let kept: HashSet<&str> = new.lines().map(str::trim).collect();
+    let lost: Vec<&str> =
+        text.lines().map(str::trim).filter(|line| line.starts_with('#') && !kept.contains(line)).collect();
+    Some(if lost.is_empty() { new } else { format!("{new}\n{}\n", lost.join("\n")) })
 }
 
 /// The value of a setting, at the top or in a table.
@@ -62,27 +69,25 @@ fn replace(item: &mut Item, mut new: Value) {
     *item = Item::Value(new);
 }
 
-/// Sets the cache rules. Their tables stay as they are if the rule does. Returns the comments above removed tables.
-fn set_rules(tables: &mut ArrayOfTables, rules: &[RuleLine]) -> Option<String> {
+/// Sets the cache rules. Their tables stay as they are if the rule does.
+fn set_rules(tables: &mut ArrayOfTables, rules: &[RuleLine]) -> Option<()> {
     let mut missing: BTreeMap<&str, &RuleLine> = rules.iter().map(|rule| (rule.prefix.as_str(), rule)).collect();
-    let mut comments = String::new();
     for mut table in std::mem::take(tables) {
         let words = rule_words(&table)?;
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
         // The first table of a prefix gets all its fields, so later ones are removed.
-        let Some(rule) = missing.remove(*words.first()?) else {
-            let above = table.decor().prefix().and_then(|prefix| prefix.as_str());
-            comments.extend(above.filter(|text| text.contains('#')));
-            continue;
-        };
+        let Some(rule) = missing.remove(*words.first()?) else { continue };
         if !RuleLine::parse(&words).is_ok_and(|old| old == *rule) {
-            table.clear();
-            table.extend(rule_table(rule));
+            let fields = rule_table(rule);
+            table.retain(|name, _| fields.contains_key(name));
+            for (name, value) in fields {
+                replace(table.entry(&name).or_insert(Item::None), value.into_value().ok()?);
+            }
         }
         tables.push(table);
     }
     tables.extend(missing.into_values().map(rule_table));
-    Some(comments)
+    Some(())
 }
 
 /// The prefix and the fields of a table.
@@ -147,6 +152,15 @@ mod tests {
             "# mine\n[network]\nport = 7000 # the port\ntimeout = 4\n\n[memory]\n# much\nmaxmemory = \"5mb\"  # enough\n\n\
              [clients]\nmaxclients = 7\n"
         );
+    }
+
+    #[test]
+    fn no_line_of_comment_is_lost() {
+        let rule = RuleLine::parse(&["a:", "negative-ttl", "40s", "absent-value", "none"]).unwrap();
+        let text = "[[rule]]\nprefix = 'a:'\n# short\nnegative-ttl = '5s' # why\n# gone\nlease = true\n";
+        let text = rewritten(text, "rule", SettingValue::Rules(vec![rule]));
+        assert!(text.contains("# short\nnegative-ttl = \"40s\" # why\n") && text.ends_with("\n# gone\n"), "{text}");
+        assert_eq!(rewritten("# mine", "timeout", SettingValue::Whole(4)), "# mine\n[network]\ntimeout = 4\n");
     }
 
     #[test]

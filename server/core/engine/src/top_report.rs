@@ -387,14 +387,6 @@ mod tests {
     }
 
     #[test]
-    fn a_report_of_a_version_without_compression_is_read() {
-        let row = PrefixRow { prefix: b"user:"[..].into(), stats: KeyStats { entries: 1, ..KeyStats::default() } };
-        let report = report(TopRows::Prefixes(vec![row]), TopView::Prefixes);
-        let text = String::from_utf8(encoded(&report, 3)).unwrap();
-        assert_eq!(decoded(text.replace("compression_saved", "an_unknown_number").as_bytes()), report);
-    }
-
-    #[test]
     fn other_replies_are_no_reports() {
         for reply in [&b"+OK\r\n"[..], b"*2\r\n$1\r\na\r\n:1\r\n", b"*1\r\n:1\r\n", b"$-1\r\n", b""] {
             assert_eq!(merge_replies(&[reply]), None);

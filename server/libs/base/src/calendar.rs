@@ -1,9 +1,10 @@
 //! Converts Unix time to dates of the Gregorian calendar.
 
 use jiff::Timestamp;
+use jiff::tz::Offset;
 use std::fmt;
 
-/// A date and time in UTC. Displays as `2013-05-24 00:00:00 UTC`, without allocating.
+/// A date and time in UTC. Displays as `2013-05-24 00:00:00 UTC`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UtcTime(Timestamp);
 
@@ -21,7 +22,10 @@ impl UtcTime {
 
 impl fmt::Display for UtcTime {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.strftime("%Y-%m-%d %H:%M:%S UTC").fmt(f)
+        // The handler of fatal signals calls this on a small stack, which `strftime` would overflow.
+        let time = Offset::UTC.to_datetime(self.0);
+        write!(f, "{:04}-{:02}-{:02} ", time.year(), time.month(), time.day())?;
+        write!(f, "{:02}:{:02}:{:02} UTC", time.hour(), time.minute(), time.second())
     }
 }
 

@@ -25,9 +25,13 @@ impl ProgressLine {
         !self.0.is_hidden()
     }
 
-    /// Replaces the line.
+    /// Replaces the line. An empty text removes it, so that other output can follow.
     pub fn set(&mut self, text: &str) {
-        self.0.set_message(text.to_owned());
+        if text.is_empty() {
+            *self = ProgressLine::on_terminal();
+        } else {
+            self.0.set_message(text.to_owned());
+        }
     }
 }
 
@@ -53,7 +57,8 @@ impl ProgressBar {
 
     /// Like [`ProgressBar::show`], and names what is counted.
     pub fn count(&mut self, done: u64, all: u64, things: &'static str) {
+        // The first frame needs both the figures and their name.
+        self.0 = self.0.clone().with_message(things);
         self.show(done, all);
-        self.0.set_message(things);
     }
 }

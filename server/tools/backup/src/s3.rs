@@ -308,7 +308,9 @@ impl S3Object {
             return Ok(response);
         }
         let reason = match (element("Code"), element("Message")) {
-            (Some(code), Some(message)) => format!("{code}: {:.300}", message.trim_end_matches('.')),
+            (Some(code), Some(message)) => {
+                format!("{code}: {:.300}", without_signed_urls(message.trim_end_matches('.')))
+            }
             _ => response.status().canonical_reason().unwrap_or("unknown").to_owned(),
         };
         Err(S3Error::Refused {
@@ -348,6 +350,12 @@ impl S3Object {
         let (head, mut body) = response.into_parts();
         Ok(Response::from_parts(head, body.with_config().limit(RESPONSE_BYTES_MAX).read_to_vec()?))
     }
+}
+
+/// A service may quote the URL of a request, which has its signature and the session token.
+fn without_signed_urls(message: &str) -> String {
+    let is_signed = |word: &str| word.to_ascii_lowercase().contains("x-amz-") && word.contains(['=', '%']);
+    message.split_whitespace().map(|word| if is_signed(word) { "(URL)" } else { word }).collect::<Vec<_>>().join(" ")
 }
 
 /// The authorities in a file, or else those of the system.
@@ -407,6 +415,12 @@ mod tests {
             let text = url.map_or_else(|error| error.to_string(), |url| url.to_string());
             assert!(text.starts_with(expected), "{text}");
         }
+    }
+
+    #[test]
+    fn errors_show_no_signature_and_no_token() {
+        let message = "X-Amz-Credential is wrong in /b/k?X-Amz-Security-Token=hush&amp;X-Amz-Signature=1f here";
+        assert_eq!(without_signed_urls(message), "X-Amz-Credential is wrong in (URL) here");
     }
 
     #[test]

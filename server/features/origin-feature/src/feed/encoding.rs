@@ -320,6 +320,14 @@ mod tests {
     }
 
     #[test]
+    fn the_version_of_stored_positions_is_read() {
+        let span = Some(LogSpan { since: None, until: LogPlace { log: 7, position: 9 } });
+        let batch = FeedBatch { span, ..FeedBatch::default() };
+        let stored = [2, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 7, 0, 9];
+        assert_eq!(decode_batches(&stored), Ok(vec![Arc::new(batch)]));
+    }
+
+    #[test]
     fn cut_and_damaged_messages_are_never_taken_for_the_original() {
         let message = encode_batches(&batches());
         for at in 0..message.len() {
@@ -331,9 +339,9 @@ mod tests {
             }
         }
         assert_eq!(decode_batches(&[&message[..], &[0]].concat()), Err(DecodeError::TrailingBytes(1)));
-        assert_eq!(decode_batches(&[3, 0]), Err(DecodeError::Version { found: 3, known: 2 }));
+        assert_eq!(decode_batches(&[4, 0]), Err(DecodeError::Version { found: 4, known: 3 }));
         // It announces four billion changes.
-        let huge = [1, 1, 0, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff, 0x0f];
+        let huge = [VERSION, 1, 0, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff, 0x0f];
         assert_eq!(decode_batches(&huge), Err(DecodeError::Invalid("a list is too long")));
     }
 }
