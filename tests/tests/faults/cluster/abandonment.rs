@@ -102,5 +102,5 @@ fn a_node_that_runs_another_version_is_named_and_keeps_its_keys() {
     drop(listener);
     cluster.run(2);
     cluster.wait_until_healthy();
-    cluster.client(2).check(&format!("GET {key}"), r#""old""#);
+    cluster.client(2).check(&format!("GET {key}"), "old");
 }
