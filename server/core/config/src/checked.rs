@@ -265,6 +265,9 @@ fn check_entry(
     let args: &[&str] = if row.kind.takes_many_args() && args == [""] { &[] } else { &args };
     let value =
         row.kind.check(args, before, machine).map_err(|error| ConfigError::invalid_value(entry, &error.to_string()))?;
+    if let Some(problem) = system_values::problem(row, &value) {
+        return Err(ConfigError { hint: None, ..ConfigError::invalid_value(entry, problem) });
+    }
     match value {
         SettingValue::Text(text) if row.name == "replicaof" && !text.is_empty() && primary_of(&text).is_none() => {
             Err(ConfigError::invalid_value(entry, "expected HOST and PORT, such as \"10.0.0.1 6379\""))
@@ -292,8 +295,7 @@ pub fn notices(raw: &RawConfig, values: &SettingValues, machine: &HostResources)
     let is_changed = |id: &SettingId| *values.get(*id) != id.row().kind.default(machine);
     let notice = |id: SettingId| {
         let origin = raw.source_of(id)?;
-        let unusable = || system_values::problem(id.row(), values.get(id)).map(|why| format!("is ignored: {why}"));
-        Some(format!("{origin}: '{}' {}", id.row().name, id.row().caveat().or_else(unusable)?))
+        Some(format!("{origin}: '{}' {}", id.row().name, id.row().caveat()?))
     };
     let notices = SettingId::all().filter(is_changed).filter_map(notice);
     notices.chain(unlikely_memory_limit(raw, values, machine)).chain(missing_databases(raw, values)).collect()
@@ -493,6 +495,18 @@ mod tests {
     fn an_invalid_value_is_an_error_also_for_a_setting_without_effect() {
         for name in ["lookahead", "hide-user-data-from-log", "cluster-databases"] {
             assert_eq!(check(&raw(&[(name, "two words", true)]), &MACHINE).1.len(), 1, "{name}");
+        }
+    }
+
+    #[test]
+    fn a_malformed_value_for_the_system_is_an_error() {
+        for (name, text, advice) in [
+            ("oom-score-adj-values", "0 200 800 config explain", "expected three numbers"),
+            ("server_cpulist", "first", "expected numbers of CPUs"),
+            ("bind-source-addr", "somewhere", "expected an IP address"),
+        ] {
+            let (_, errors) = check(&raw(&[(name, text, true)]), &MACHINE);
+            assert!(errors.len() == 1 && errors[0].to_string().contains(advice), "{name}: {errors:?}");
         }
     }
 

@@ -8,6 +8,7 @@ use super::table::{self, ChangePolicy, Effect, SETTINGS, Setting, SettingId};
 use super::value::SettingValue;
 use serde_json::{Value, json};
 use std::fmt::Write;
+use std::path::Path;
 
 const BOLD: &str = "\x1b[1m";
 const DIM: &str = "\x1b[2m";
@@ -54,7 +55,7 @@ pub fn explain(
     raw: &RawConfig,
 ) -> Result<StyledText, ConfigError> {
     let id = match name {
-        Some(name) => Some(table::find(name).ok_or_else(|| ConfigError::unknown_setting(name, name, ""))?),
+        Some(name) => Some(table::find(name).ok_or_else(|| unknown_name(name))?),
         None => None,
     };
     Ok(StyledText(match (id, json) {
@@ -63,6 +64,15 @@ pub fn explain(
         (Some(id), false) => one(id, values, raw),
         (None, false) => all(values, raw),
     }))
+}
+
+/// The error for an argument of `config explain` that is no setting.
+fn unknown_name(name: &str) -> ConfigError {
+    let error = ConfigError::unknown_setting(name, name, "");
+    if !Path::new(name).is_file() {
+        return error;
+    }
+    ConfigError { hint: Some(format!("a file goes first: larder {name} config explain")), ..error }
 }
 
 impl Setting {
@@ -300,7 +310,6 @@ mod tests {
     use super::*;
     use crate::machine::HostResources;
     use crate::raw::{RawSetting, SettingSource};
-    use std::path::Path;
 
     const MACHINE: HostResources = HostResources { memory: 8 << 30, cores: 4 };
 
@@ -353,6 +362,13 @@ mod tests {
         let error =
             explain(Some("maxmemroy"), false, &SettingValues::defaults(&MACHINE), &RawConfig::default()).unwrap_err();
         assert_eq!(error.to_string(), "maxmemroy: there is no such setting; did you mean maxmemory?");
+    }
+
+    #[test]
+    fn a_file_in_place_of_a_setting_gets_the_right_order() {
+        let values = SettingValues::defaults(&MACHINE);
+        let error = explain(Some("Cargo.toml"), false, &values, &RawConfig::default()).unwrap_err();
+        assert_eq!(error.hint.as_deref(), Some("a file goes first: larder Cargo.toml config explain"));
     }
 
     #[test]

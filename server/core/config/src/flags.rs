@@ -114,7 +114,7 @@ fn settings(matches: &ArgMatches, parsed: &mut ParsedSource) {
             let source = SettingSource::Flag(row.name.to_owned());
             match split_args(id, text) {
                 Ok(args) => parsed.entries.push(RawSetting { id, args, source }),
-                Err(problem) => parsed.errors.push(ConfigError::new(source, problem)),
+                Err(problem) => parsed.errors.push(ConfigError::new(source, problem.to_string())),
             }
         }
     }

@@ -2,11 +2,20 @@
 
 use larder_base::quote::SplitArgs;
 
-/// Splits a line with [`SplitArgs::split`]. Returns `None` if quotes are unbalanced, or if an argument is not UTF-8.
-pub fn split(line: &str) -> Option<Vec<String>> {
+/// Why a line has no arguments.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SplitError {
+    #[error("unbalanced quotes")]
+    UnbalancedQuotes,
+    #[error("its \\x escapes are not UTF-8, and settings are text")]
+    NotText,
+}
+
+/// Splits a line with [`SplitArgs::split`].
+pub fn split(line: &str) -> Result<Vec<String>, SplitError> {
     let mut args = SplitArgs::new();
-    args.split(line.as_bytes()).ok()?;
-    args.iter().map(|arg| String::from_utf8(arg.to_vec()).ok()).collect()
+    args.split(line.as_bytes()).map_err(|_| SplitError::UnbalancedQuotes)?;
+    args.iter().map(|arg| String::from_utf8(arg.to_vec()).map_err(|_| SplitError::NotText)).collect()
 }
 
 /// Quotes an argument if needed, so that [`split`] returns it unchanged.
@@ -35,7 +44,7 @@ mod tests {
     use super::*;
 
     fn words(line: &str) -> Vec<String> {
-        split(line).unwrap_or_else(|| panic!("{line} is balanced"))
+        split(line).unwrap_or_else(|error| panic!("{line}: {error}"))
     }
 
     #[test]
@@ -53,9 +62,15 @@ mod tests {
 
     #[test]
     fn unbalanced_quotes_are_rejected() {
-        for line in [r#"port "12"#, r#"port "1"2"#, "dir 'a", r#"a "\xff""#, r#"a "b\"#] {
-            assert_eq!(split(line), None, "{line}");
+        for line in [r#"port "12"#, r#"port "1"2"#, "dir 'a", r#"a "b\"#] {
+            assert_eq!(split(line), Err(SplitError::UnbalancedQuotes), "{line}");
         }
+    }
+
+    #[test]
+    fn escapes_must_form_text() {
+        assert_eq!(words(r#""\xc3\xa9""#), ["é"]);
+        assert_eq!(split(r#"a "\xff""#), Err(SplitError::NotText));
     }
 
     #[test]

@@ -220,11 +220,11 @@ pub(super) fn decode(path: &Path, bytes: &[u8]) -> Result<String, ConfigError> {
 }
 
 /// Splits a text with all arguments of a setting, as in an environment variable, a flag or a TOML string.
-pub fn split_args(id: SettingId, text: &str) -> Result<Vec<String>, &'static str> {
+pub fn split_args(id: SettingId, text: &str) -> Result<Vec<String>, quoting::SplitError> {
     if !id.row().kind.takes_many_args() || text.is_empty() {
         return Ok(vec![text.to_owned()]);
     }
-    quoting::split(text).ok_or("unbalanced quotes")
+    quoting::split(text)
 }
 
 /// Reads the environment variables that start with `LARDER_`.
@@ -296,7 +296,7 @@ fn variable(name: &str, value: OsString, parsed: &mut ParsedSource) {
             let source = SettingSource::Variable(name.to_owned());
             match split_args(id, text) {
                 Ok(args) => parsed.entries.push(RawSetting { id, args, source }),
-                Err(problem) => parsed.errors.push(ConfigError::new(source, problem)),
+                Err(problem) => parsed.errors.push(ConfigError::new(source, problem.to_string())),
             }
         }
         (Some(_), None) => parsed.errors.push(ConfigError::new(name, "its value is not UTF-8")),

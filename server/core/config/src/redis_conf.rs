@@ -32,14 +32,25 @@ pub fn read(path: &Path, text: &str) -> ParsedSource {
 fn read_at_depth(path: &Path, text: &str, depth: usize, parsed: &mut ParsedSource) {
     let path = Arc::new(path.to_owned());
     for (number, line) in text.lines().enumerate() {
+        // Redis takes such a character for a part of the value, and people do not see it.
+        let trailing_space =
+            line.trim_end_matches([' ', '\t', '\r']).chars().next_back().filter(|it| it.is_whitespace());
         let Some(line) = directive_in(line) else { continue };
         let key = line.split_ascii_whitespace().next().unwrap_or_default();
         // The value of a mistaken `name=value` may be a secret.
         let key = key.split_once('=').map_or(key.to_owned(), |(name, _)| format!("{name}=..."));
         let source = SettingSource::File { path: Arc::clone(&path), line: number + 1, key };
+        if let Some(space) = trailing_space {
+            let problem = format!(
+                "the line ends with the invisible character U+{:04X}; remove it, or put the value in quotes",
+                u32::from(space)
+            );
+            parsed.errors.push(ConfigError::new(source, problem));
+            continue;
+        }
         match quoting::split(line) {
-            None => parsed.errors.push(ConfigError::new(source, "unbalanced quotes")),
-            Some(args) => directive(args, source, depth, parsed),
+            Ok(args) => directive(args, source, depth, parsed),
+            Err(problem) => parsed.errors.push(ConfigError::new(source, problem.to_string())),
         }
     }
 }
@@ -233,7 +244,7 @@ fn directive_in(line: &str) -> Option<&str> {
 
 /// The setting or directive that a line is about.
 fn name_in(line: &str) -> Option<String> {
-    quoting::split(directive_in(line)?)?.into_iter().find(|word| !word.eq_ignore_ascii_case(UNSET))
+    quoting::split(directive_in(line)?).ok()?.into_iter().find(|word| !word.eq_ignore_ascii_case(UNSET))
 }
 
 fn is_no_primary(id: SettingId, value: &SettingValue) -> bool {
@@ -301,6 +312,18 @@ mod tests {
             [("port", "7000"), ("save", "900|1"), ("save", "60|10"), ("replica-read-only", "no"), ("logfile", "")];
         assert_eq!(found(&parsed), expected.map(|(name, words)| (name, words.to_owned())));
         assert_eq!(parsed.entries[0].source.to_string(), "redis.conf:3: port");
+    }
+
+    #[test]
+    fn an_invisible_end_of_a_value_is_neither_cut_nor_kept() {
+        for (end, code) in [("\u{a0}", "00A0"), ("\u{b} \r", "000B"), (" \u{3000}", "3000")] {
+            let problem = format!("the line ends with the invisible character U+{code}");
+            let expected = format!("redis.conf:1: requirepass: {problem}; remove it, or put the value in quotes");
+            assert_eq!(errors(&format!("requirepass hush{end}\n")), [expected]);
+        }
+        let parsed = read(Path::new("redis.conf"), "\u{a0}\n# a comment\u{a0}\nrequirepass \"hush\u{a0}\" \t\n");
+        assert_eq!(found(&parsed), [("requirepass", "hush\u{a0}".to_owned())]);
+        assert!(parsed.errors.is_empty(), "{:?}", parsed.errors);
     }
 
     #[test]

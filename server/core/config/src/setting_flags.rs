@@ -77,8 +77,8 @@ fn values_after(
     is_of_command: &dyn Fn(&str) -> bool,
 ) -> Result<Vec<OsString>, ConfigError> {
     let kind = &id.row().kind;
-    let error = |problem| ConfigError::new(format_args!("--{}", id.row().name), problem);
-    let words = quoting::split(same_arg).ok_or_else(|| error("unbalanced quotes"))?;
+    let error = |problem: &str| ConfigError::new(format_args!("--{}", id.row().name), problem);
+    let words = quoting::split(same_arg).map_err(|problem| error(&problem.to_string()))?;
     let mut values: Vec<OsString> = words.into_iter().map(OsString::from).collect();
     if kind.takes_many_args() {
         values.extend(std::iter::from_fn(|| args.next_if(is_value)));

@@ -1,6 +1,4 @@
 //! Texts that are passed to the operating system: lists of CPUs, OOM scores and a source address.
-//!
-//! `CONFIG SET` refuses a malformed one. A configuration with one starts, and the log says that it is ignored.
 
 use super::row::Setting;
 use super::value::SettingValue;

@@ -157,7 +157,7 @@ fn take(id: SettingId, value: &DeValue<'_>, source: SettingSource, parsed: &mut 
 enum TomlValueError {
     /// The text does not split into arguments.
     #[error("{0}")]
-    Arguments(&'static str),
+    Arguments(super::quoting::SplitError),
     #[error("found a number that does not fit in 64 bits")]
     IntegerTooLarge,
     #[error("found an array where one value is expected")]

@@ -49,6 +49,8 @@ const RESPONSE_BYTES_MAX: u64 = 2 * transfer::PART_BYTES as u64;
 pub enum S3Error {
     /// What follows `s3://`.
     InvalidName(String),
+    /// What follows `s3://`, with a segment that a URL cannot have.
+    DotSegment(String),
     MissingVariable(&'static str),
     InvalidVariable {
         name: &'static str,
@@ -81,6 +83,7 @@ impl fmt::Display for S3Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::InvalidName(name) => write!(f, "s3://{name} names no object; write s3://BUCKET/KEY"),
+            Self::DotSegment(name) => write!(f, "s3://{name} has the segment . or .., which a URL cannot express"),
             Self::MissingVariable(name) => write!(f, "S3 needs the environment variable {name}"),
             Self::InvalidVariable { name, expected } => write!(f, "{name} must be {expected}"),
             Self::NoAuthorities => {
@@ -188,11 +191,11 @@ struct ObjectUrl {
 
 impl ObjectUrl {
     fn new(name: &str, endpoint: Option<String>, region: &str, style: AddressingStyle) -> Result<ObjectUrl, S3Error> {
-        // A URL cannot have the segments `.` and `..`.
-        let is_name =
-            |key: &str| !key.is_empty() && !key.ends_with('/') && !key.split('/').any(|it| it == "." || it == "..");
-        let is_valid = |(bucket, key): &(&str, &str)| is_plain(bucket) && is_name(key);
+        let is_valid = |(bucket, key): &(&str, &str)| is_plain(bucket) && !key.is_empty() && !key.ends_with('/');
         let (bucket, key) = name.split_once('/').filter(is_valid).ok_or_else(|| S3Error::InvalidName(name.into()))?;
+        if key.split('/').any(|segment| segment == "." || segment == "..") {
+            return Err(S3Error::DotSegment(name.into()));
+        }
         if !is_plain(region) {
             return Err(S3Error::InvalidVariable { name: "AWS_REGION", expected: "a name such as eu-west-1" });
         }
@@ -391,7 +394,7 @@ mod tests {
             ("b/k", Some("localhost:9000"), "AWS_ENDPOINT_URL must be a URL such as https://s3.example:9000"),
             ("b", None, "s3://b names no object; write s3://BUCKET/KEY"),
             ("b/folder/", None, "s3://b/folder/ names no object; write s3://BUCKET/KEY"),
-            ("b/a/../k", None, "s3://b/a/../k names no object; write s3://BUCKET/KEY"),
+            ("b/a/../k", None, "s3://b/a/../k has the segment . or .., which a URL cannot express"),
             ("b#/k", None, "s3://b#/k names no object; write s3://BUCKET/KEY"),
         ] {
             let url = ObjectUrl::new(name, endpoint.map(str::to_owned), "eu-west-1", AddressingStyle::Auto);
