@@ -250,7 +250,7 @@ struct DialState {
     not_before: Duration,
     queued: VecDeque<Message>,
     /// Why the last attempt failed.
-    failure: Option<String>,
+    failure: Option<LinkCloseReason>,
 }
 
 impl Bus {

@@ -83,6 +83,7 @@ pub enum LinkEvent {
 }
 
 /// Why a link closed, or could not be established. The texts are for operators.
+#[derive(Clone)]
 pub enum LinkCloseReason {
     /// The connection closed normally.
     Closed,

@@ -68,16 +68,8 @@ impl Bus {
     /// Records why a dial attempt failed.
     pub(super) fn note_failure(&mut self, direction: LinkDirection, why: &LinkCloseReason) {
         let LinkDirection::To(target) = direction else { return };
-        let why = match why {
-            LinkCloseReason::Closed => return,
-            LinkCloseReason::Refused => "nothing is listening there",
-            LinkCloseReason::Silent => "accepts connections but does not answer",
-            LinkCloseReason::Unreachable(why) | LinkCloseReason::Failed(why) | LinkCloseReason::OtherVersion(why) => {
-                why
-            }
-        };
         if let Some(dial) = self.dials.get_mut(&target) {
-            dial.failure = Some(why.to_owned());
+            dial.failure = Some(why.clone());
         }
     }
 
@@ -98,7 +90,8 @@ impl Bus {
         let awaited = attempt.waiting_for();
         if self.outage.elapsed(now) >= REPORT_AFTER {
             let seeds = (0..self.seeds.len()).map(DialTarget::Seed).collect::<Vec<_>>();
-            self.warn(format!("this node has not joined a cluster yet: {awaited}{}", self.unreachable_peers(&seeds)));
+            let why = self.version_mismatch(&seeds).unwrap_or_else(|| awaited + &self.unreachable_peers(&seeds));
+            self.warn(format!("this node has not joined a cluster yet: {why}"));
         }
     }
 
@@ -126,6 +119,9 @@ impl Bus {
             let others =
                 voters.iter().filter_map(|voter| topology.node_by_number(voter.0)).map(|(id, _)| DialTarget::Node(id));
             let others: Vec<DialTarget> = others.collect();
+            if let Some(mismatch) = self.version_mismatch(&others) {
+                return tracing::warn!("the cluster has no leader: {mismatch}");
+            }
             tracing::warn!(
                 "the cluster has no leader and cannot fail over or change its topology until a majority of its {} voters is reachable. If they are \
                  lost for good, run `larder cluster recover`{}",
@@ -135,10 +131,25 @@ impl Bus {
         }
     }
 
+    /// Names a peer that has another protocol version. That explains a wait better than all other failures.
+    fn version_mismatch(&self, targets: &[DialTarget]) -> Option<String> {
+        targets.iter().find_map(|target| match &self.dials.get(target)?.failure {
+            Some(LinkCloseReason::OtherVersion(why)) => Some(why.clone()),
+            _ => None,
+        })
+    }
+
     /// Lists the peers that could not be reached and the reasons, as the end of a log line.
     fn unreachable_peers(&self, targets: &[DialTarget]) -> String {
         let line = |target: &DialTarget| {
-            let why = self.dials.get(target)?.failure.as_ref()?;
+            let why = match self.dials.get(target)?.failure.as_ref()? {
+                LinkCloseReason::Closed => return None,
+                LinkCloseReason::Refused => "nothing is listening there",
+                LinkCloseReason::Silent => "accepts connections but does not answer",
+                LinkCloseReason::Unreachable(why)
+                | LinkCloseReason::Failed(why)
+                | LinkCloseReason::OtherVersion(why) => why,
+            };
             let (host, port) = self.address_of(*target)?;
             Some(format!("{host}:{port} ({why})"))
         };

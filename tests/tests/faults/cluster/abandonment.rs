@@ -104,3 +104,17 @@ fn a_node_that_runs_another_version_is_named_and_keeps_its_keys() {
     cluster.wait_until_healthy();
     cluster.client(2).check(&format!("GET {key}"), "old");
 }
+
+#[test]
+fn a_new_node_says_that_its_seed_has_another_version() {
+    let seed = TcpListener::bind("127.0.0.1:0").unwrap();
+    let mut cluster = Cluster::prepare_alone(1, &[]);
+    cluster.set(0, "--join", &format!("127.0.0.1:1@{}", seed.local_addr().unwrap().port()));
+    cluster.run(0);
+    cluster.wait_until("it explains its wait", |cluster| {
+        answer_with_another_version(&seed, Duration::from_millis(200));
+        cluster.log(0).contains("has not joined a cluster yet")
+    });
+    let log = cluster.log(0);
+    assert!(log.contains("has not joined a cluster yet: rejected the connection"), "{log}");
+}

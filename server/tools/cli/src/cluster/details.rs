@@ -18,6 +18,8 @@ pub struct TopologyDetails {
     pub not_serving: BTreeSet<String>,
     /// Primaries that serve clients, although the cluster reports them as unreachable.
     pub cut_off: BTreeSet<String>,
+    /// Nodes with another protocol version than the queried node.
+    pub other_version: BTreeSet<String>,
     /// Nodes with all data of their shards.
     pub in_sync: BTreeSet<String>,
     /// Nodes with the only complete copy of their shard.
@@ -82,6 +84,9 @@ impl TopologyDetails {
 
     /// The state of a node for the status table.
     pub fn state(&self, node: &NodeStatus) -> &'static str {
+        if self.other_version.contains(&node.id) {
+            return "other version";
+        }
         match () {
             () if !node.is_up => "unreachable",
             () if self.not_serving.contains(&node.id) => "up, not serving",

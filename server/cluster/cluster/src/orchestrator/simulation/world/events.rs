@@ -16,7 +16,11 @@ impl World {
             4..9 => self.restart_some(),
             9..11 => self.kill_leader(),
             11 => self.split(),
-            12..15 => self.nodes.values_mut().for_each(|node| node.group = 0),
+            12..15 => {
+                for node in self.nodes.values_mut() {
+                    node.group = 0;
+                }
+            }
             15 | 16 if self.nodes.len() < self.nodes_max => drop(self.add_node()),
             17 => self.drain(id),
             18 => self.operate(&TopologyChange::SetLeaving { node: id, is_leaving: false }),
@@ -70,7 +74,9 @@ impl World {
         let former = self.truth.node(node).and_then(|node| node.shard);
         self.operate(&TopologyChange::Replicate { node, primary });
         // The other members may have died just now.
-        former.into_iter().for_each(|former| self.allow_loss(former));
+        if let Some(former) = former {
+            self.allow_loss(former);
+        }
     }
 
     /// Lets the cluster place everything again.
@@ -151,7 +157,9 @@ impl World {
 
     /// Kills a node. Its data is lost.
     pub fn kill(&mut self, id: Id) {
-        self.leader.iter_mut().for_each(|(_, orchestrator)| orchestrator.note_gone(id));
+        if let Some((_, orchestrator)) = &mut self.leader {
+            orchestrator.note_gone(id);
+        }
         let node = self.node(id);
         node.is_alive = false;
         node.stops_at = None;
