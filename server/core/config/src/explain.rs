@@ -291,7 +291,7 @@ normal = \"1gb 0 0\"
 ```
 
 Memory sizes are in bytes or have a unit: `k` is 1000 and `kb` is 1024, and likewise for `m`, `mb`, `g` and `gb`.
-Files with other names than `*.toml` are read as a `redis.conf`, unless they look like TOML.
+A `*.toml` is read as TOML, and a `*.conf` as a `redis.conf`. For other names, the first setting shows the format.
 
 In a `redis.conf`, the default of `maxmemory-policy` is Redis's, `noeviction`. So it is without a file, if the program is called
 as `redis-server`. A file named `larder.conf` has Larder's default.

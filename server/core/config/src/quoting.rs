@@ -1,6 +1,6 @@
 //! Splits lines into arguments, and quotes arguments, as `redis.conf` and `redis-cli` do.
 
-use larder_base::quote::SplitArgs;
+use larder_base::quote::{SplitArgs, is_unprintable};
 
 /// Why a line has no arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -18,10 +18,24 @@ pub fn split(line: &str) -> Result<Vec<String>, SplitError> {
     args.iter().map(|arg| String::from_utf8(arg.to_vec()).map_err(|_| SplitError::NotText)).collect()
 }
 
+/// Whether an editor shows a character as a space, or not at all, although it is part of an argument. The joiners U+200C and
+/// U+200D are not counted, since ordinary words have them.
+fn is_invisible(letter: char) -> bool {
+    let has_no_width = matches!(letter, '\u{ad}' | '\u{200b}' | '\u{2060}' | '\u{feff}');
+    !matches!(letter, ' ' | '\t') && (letter.is_whitespace() || is_unprintable(letter) || has_no_width)
+}
+
+/// An invisible character before the first quote of a line, or after its last one.
+pub fn unquoted_invisible(line: &str) -> Option<char> {
+    let mut parts = line.split(['"', '\'']);
+    let ends = [parts.next(), parts.next_back()];
+    ends.into_iter().flatten().flat_map(str::chars).find(|letter| is_invisible(*letter))
+}
+
 /// Quotes an argument if needed, so that [`split`] returns it unchanged.
 pub fn quote(word: &str) -> String {
     let plain = |byte: u8| byte.is_ascii_graphic() && !matches!(byte, b'"' | b'\'' | b'\\' | b'#') || byte >= 0x80;
-    if !word.is_empty() && word.bytes().all(plain) && !word.contains(char::is_whitespace) {
+    if !word.is_empty() && word.bytes().all(plain) && !word.contains(is_invisible) {
         return word.to_owned();
     }
     let mut quoted = String::from("\"");
@@ -71,6 +85,14 @@ mod tests {
     fn escapes_must_form_text() {
         assert_eq!(words(r#""\xc3\xa9""#), ["é"]);
         assert_eq!(split(r#"a "\xff""#), Err(SplitError::NotText));
+    }
+
+    #[test]
+    fn invisible_characters_are_quoted() {
+        for word in ["a\u{200b}", "\u{a0}a", "a\u{202e}b"] {
+            assert!(unquoted_invisible(word).is_some(), "{word:?}");
+            assert_eq!(unquoted_invisible(&quote(word)), None, "{word:?}");
+        }
     }
 
     #[test]

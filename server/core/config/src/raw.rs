@@ -339,7 +339,8 @@ fn mistyped_variable(variable: &str) -> Option<String> {
 
 /// Scripts and origins have variables of their own, such as `LARDER_BIN` and `LARDER_SHOP_PASSWORD`.
 fn is_unknown_protection(variable: &str) -> bool {
-    let name = variable.trim_start_matches("LARDER_").replace('_', "-");
+    // `LARDER_SECURITY_REQUIREPASS` follows the layout of a TOML file.
+    let name = variable.trim_start_matches("LARDER_").trim_start_matches("SECURITY_").replace('_', "-");
     let may_be_foreign = name.len() <= 5 || name.ends_with("PASSWORD");
     !may_be_foreign && no_effect::notice_of_other_server(&name).is_none() && resembles_protection(&name)
 }
@@ -402,6 +403,12 @@ mod tests {
             let expected = format!("LARDER_{name}: there is no such setting; did you mean LARDER_{meant}?");
             assert_eq!(errors.iter().map(ConfigError::to_string).collect::<Vec<_>>(), [expected]);
         }
+    }
+
+    #[test]
+    fn a_password_under_the_name_of_its_table_is_an_error() {
+        let errors = read(&[("LARDER_SECURITY_REQUIREPASS", "hush")]).errors;
+        assert!(errors.len() == 1 && errors[0].problem.contains("may leave the node open"), "{errors:?}");
     }
 
     #[test]

@@ -32,19 +32,12 @@ pub fn read(path: &Path, text: &str) -> ParsedSource {
 fn read_at_depth(path: &Path, text: &str, depth: usize, parsed: &mut ParsedSource) {
     let path = Arc::new(path.to_owned());
     for (number, line) in text.lines().enumerate() {
-        // Redis takes such a character for a part of the value, and people do not see it.
-        let trailing_space =
-            line.trim_end_matches([' ', '\t', '\r']).chars().next_back().filter(|it| it.is_whitespace());
         let Some(line) = directive_in(line) else { continue };
-        let key = line.split_ascii_whitespace().next().unwrap_or_default();
-        // The value of a mistaken `name=value` may be a secret.
-        let key = key.split_once('=').map_or(key.to_owned(), |(name, _)| format!("{name}=..."));
-        let source = SettingSource::File { path: Arc::clone(&path), line: number + 1, key };
-        if let Some(space) = trailing_space {
-            let problem = format!(
-                "the line ends with the invisible character U+{:04X}; remove it, or put the value in quotes",
-                u32::from(space)
-            );
+        let source = SettingSource::File { path: Arc::clone(&path), line: number + 1, key: shown_name(line) };
+        // Redis takes such a character for a part of the value, and people do not see it.
+        if let Some(letter) = quoting::unquoted_invisible(line) {
+            let code = u32::from(letter);
+            let problem = format!("found the invisible character U+{code:04X}; remove it, or put the value in quotes");
             parsed.errors.push(ConfigError::new(source, problem));
             continue;
         }
@@ -52,6 +45,16 @@ fn read_at_depth(path: &Path, text: &str, depth: usize, parsed: &mut ParsedSourc
             Ok(args) => directive(args, source, depth, parsed),
             Err(problem) => parsed.errors.push(ConfigError::new(source, problem.to_string())),
         }
+    }
+}
+
+/// The first word of a line, for errors. After a mistaken separator, as in `name=value`, the rest may be a secret.
+fn shown_name(line: &str) -> String {
+    let word = line.split_ascii_whitespace().next().unwrap_or_default();
+    match word.char_indices().find(|(_, letter)| matches!(letter, '=' | ':') || !letter.is_ascii_graphic()) {
+        Some((at, sign @ ('=' | ':'))) => format!("{}{sign}...", &word[..at]),
+        Some((at, _)) => format!("{}...", &word[..at]),
+        None => word.to_owned(),
     }
 }
 
@@ -237,7 +240,7 @@ fn differences(id: SettingId, value: &SettingValue, included: &[RawSetting]) -> 
 
 /// A line without the mark that hides it from Redis. `None` for a comment or an empty line.
 fn directive_in(line: &str) -> Option<&str> {
-    let line = line.trim();
+    let line = line.trim_start().trim_end_matches([' ', '\t', '\r']);
     let line = line.strip_prefix(LARDER_ONLY).unwrap_or(line);
     (!line.is_empty() && !line.starts_with('#')).then_some(line)
 }
@@ -315,15 +318,29 @@ mod tests {
     }
 
     #[test]
-    fn an_invisible_end_of_a_value_is_neither_cut_nor_kept() {
-        for (end, code) in [("\u{a0}", "00A0"), ("\u{b} \r", "000B"), (" \u{3000}", "3000")] {
-            let problem = format!("the line ends with the invisible character U+{code}");
-            let expected = format!("redis.conf:1: requirepass: {problem}; remove it, or put the value in quotes");
-            assert_eq!(errors(&format!("requirepass hush{end}\n")), [expected]);
+    fn an_invisible_character_outside_quotes_is_named() {
+        for (line, name, code) in [
+            ("requirepass hush\u{a0}", "requirepass", "00A0"),
+            ("requirepass hush\u{b} \r", "requirepass", "000B"),
+            ("requirepass \"hush\" \u{3000}", "requirepass", "3000"),
+            ("requirepass \u{200e}hush", "requirepass", "200E"),
+            ("rule hot:\u{200b} lease on", "rule", "200B"),
+            ("requirepass\u{a0}hush", "requirepass...", "00A0"),
+        ] {
+            let problem = format!("found the invisible character U+{code}; remove it, or put the value in quotes");
+            assert_eq!(errors(line), [format!("redis.conf:1: {name}: {problem}")]);
         }
         let parsed = read(Path::new("redis.conf"), "\u{a0}\n# a comment\u{a0}\nrequirepass \"hush\u{a0}\" \t\n");
         assert_eq!(found(&parsed), [("requirepass", "hush\u{a0}".to_owned())]);
         assert!(parsed.errors.is_empty(), "{:?}", parsed.errors);
+    }
+
+    #[test]
+    fn a_value_after_a_mistaken_separator_is_not_shown() {
+        for line in ["requirepass=hush", "requirepass:hush", "requirepass：hush"] {
+            let errors = errors(line);
+            assert!(errors.len() == 1 && !errors[0].contains("hush"), "{errors:?}");
+        }
     }
 
     #[test]

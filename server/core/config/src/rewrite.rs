@@ -72,14 +72,15 @@ pub fn rewrite(
         ConfigFormat::RedisConf => redis_conf::rewrite(&text, &changes),
         ConfigFormat::Toml => toml_rewrite::rewrite(&text, &changes).ok_or_else(cannot_edit)?,
     };
-    // The file belongs to the user. Check that the new text yields the right values before replacing it.
-    let back = values_of(file, &new, machine)?;
+    // The file belongs to the user. Check that the new bytes yield the right values before replacing it.
+    let new = encode_like(&bytes, &text, &new);
+    let back = values_of(file, &text_file::decode(&new).map_err(io::Error::from)?, machine)?;
     let meant =
         |id: SettingId| changes.iter().find(|(changed, _)| *changed == id).map_or(written.get(id), |(_, value)| value);
     if !SettingId::all().all(|id| back.get(id) == meant(id)) {
         return Err(cannot_edit());
     }
-    Ok(files::replace(&file.path, &encode_like(&bytes, &text, &new))?)
+    Ok(files::replace(&file.path, &new)?)
 }
 
 /// The bytes of a file with the `new` text. It keeps its line ends, and comments that are not UTF-8 keep their bytes.
@@ -167,6 +168,15 @@ mod tests {
     fn set(live: &LiveSettings, words: &[&str]) {
         let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
         live.set(&words, true, &mut |_| Ok(())).unwrap();
+    }
+
+    #[test]
+    fn a_value_that_would_not_be_read_back_is_refused() {
+        let file = TempConfigFile::new("mark", ConfigFormat::Toml, "port = 7000\n");
+        let live = file.start(Vec::new());
+        set(&live, &["masteruser", "a\n\u{feff}b"]);
+        assert_eq!(live.rewrite(), Err(cannot_edit()));
+        assert_eq!(file.text(), "port = 7000\n");
     }
 
     fn entry(name: &str, word: &str, origin: SettingSource) -> RawSetting {

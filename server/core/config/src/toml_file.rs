@@ -7,7 +7,7 @@
 use super::kind::SettingKind;
 use super::raw::{ConfigError, ParsedSource, RawSetting, SettingSource, split_args};
 use super::suggest;
-use super::table::{self, SETTINGS, SettingId};
+use super::table::{self, Effect, SETTINGS, SettingId};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use toml::Spanned;
@@ -164,17 +164,26 @@ enum TomlValueError {
     Array,
     #[error("found a table where one value is expected")]
     Table,
+    #[error("found true or false where a text is expected; put a text in quotes, and write \"\" for none")]
+    Boolean,
     #[error("found a date")]
     Date,
 }
 
 /// The arguments that a TOML value represents.
 fn args(id: SettingId, value: &DeValue<'_>) -> Result<Vec<String>, TomlValueError> {
-    let many = id.row().kind.takes_many_args();
+    let kind = id.row().kind;
+    let many = kind.takes_many_args();
     match value {
         DeValue::String(text) => split_args(id, text).map_err(TomlValueError::Arguments),
+        DeValue::Integer(mode) if mode.radix() == 8 && matches!(kind, SettingKind::FileMode) => {
+            Ok(vec![mode.as_str().to_owned()])
+        }
         DeValue::Integer(integer) => Ok(vec![decimal(integer)?]),
         DeValue::Float(float) => Ok(vec![float.as_str().to_owned()]),
+        DeValue::Boolean(_) if matches!(kind, SettingKind::Text { .. }) && id.row().effect == Effect::Works => {
+            Err(TomlValueError::Boolean)
+        }
         DeValue::Boolean(on) => Ok(vec![if *on { "yes" } else { "no" }.to_owned()]),
         DeValue::Array(items) if many => match items.is_empty() {
             true => Ok(vec![String::new()]),
@@ -230,6 +239,14 @@ mod tests {
 
     fn errors(text: &str) -> Vec<String> {
         parse(text).errors.iter().map(ConfigError::to_string).collect()
+    }
+
+    #[test]
+    fn a_value_is_not_taken_for_another_one() {
+        for text in ["unixsocketperm = 0o770", "unixsocketperm = 770"] {
+            assert_eq!(found(text), [("unixsocketperm", "770".to_owned())]);
+        }
+        assert!(errors("requirepass = false")[0].contains("found true or false where a text is expected"));
     }
 
     #[test]

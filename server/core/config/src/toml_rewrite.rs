@@ -5,7 +5,8 @@ use super::value::{RuleLine, SettingValue};
 use super::{quoting, toml_file};
 use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
-use toml_edit::{ArrayOfTables, DocumentMut, Item, Table, TableLike, Value};
+use toml_edit::{Array, ArrayOfTables, DocumentMut, Item, RawString, Table, TableLike, Value};
+use toml_parser::lexer::TokenKind;
 
 /// Returns the text with the given settings changed. All other lines and comments are preserved.
 ///
@@ -32,11 +33,15 @@ pub fn rewrite(text: &str, changes: &[(SettingId, SettingValue)]) -> Option<Stri
         new.push('\n');
     }
     new += &document.to_string();
-    // Comments within a value that was replaced, or above a rule that was removed, go to the end.
-    let kept: HashSet<&str> = new.lines().map(str::trim).collect();
-    let lost: Vec<&str> =
-        text.lines().map(str::trim).filter(|line| line.starts_with('#') && !kept.contains(line)).collect();
+    // Comments whose subject is gone go to the end.
+    let kept: HashSet<&str> = comments(&new).collect();
+    let lost: Vec<&str> = comments(text).filter(|comment| !kept.contains(comment)).collect();
     Some(if lost.is_empty() { new } else { format!("{new}\n{}\n", lost.join("\n")) })
+}
+
+fn comments(text: &str) -> impl Iterator<Item = &str> {
+    let tokens = toml_parser::Source::new(text).lex().filter(|token| token.kind() == TokenKind::Comment);
+    tokens.map(|token| &text[token.span().start()..token.span().end()])
 }
 
 /// The value of a setting, at the top or in a table.
@@ -66,7 +71,39 @@ fn replace(item: &mut Item, mut new: Value) {
     if let Some(old) = item.as_value() {
         new.decor_mut().clone_from(old.decor());
     }
+    if let (Some(old), Some(new)) = (item.as_array(), new.as_array_mut()) {
+        keep_lines(old, new);
+    }
     *item = Item::Value(new);
+}
+
+/// Gives each item a line, if the old array has several. An item keeps the comments above and beside the old item with the same
+/// first word, which is the name of a user or the prefix of a rule.
+fn keep_lines(old: &Array, new: &mut Array) {
+    let text = |raw: Option<&RawString>| raw.and_then(RawString::as_str).unwrap_or_default().to_owned();
+    let name = |item: &Value| Some(item.as_str()?.split(' ').next()?.to_owned());
+    // The text before each item, and after the last one. Its first line belongs to the previous item.
+    let gaps: Vec<String> = (0..=old.len())
+        .map(|at| {
+            let previous = at.checked_sub(1).and_then(|at| old.get(at)?.decor().suffix());
+            text(previous) + &text(old.get(at).map_or(Some(old.trailing()), |item| item.decor().prefix()))
+        })
+        .collect();
+    let Some(gaps) = gaps.iter().map(|gap| gap.split_once('\n')).collect::<Option<Vec<(&str, &str)>>>() else { return };
+    let mut unmatched: Vec<Option<String>> = old.iter().map(name).collect();
+    let indent = gaps[0].1.rsplit('\n').next().unwrap_or_default();
+    let mut beside = gaps[0].0;
+    for item in new.iter_mut() {
+        let old_at = unmatched.iter().position(|old| old.is_some() && *old == name(item));
+        let (above, next_beside) = old_at.map_or((indent, ""), |at| (gaps[at].1, gaps[at + 1].0));
+        if let Some(at) = old_at {
+            unmatched[at] = None;
+        }
+        item.decor_mut().set_prefix(format!("{beside}\n{above}"));
+        beside = next_beside;
+    }
+    new.set_trailing_comma(true);
+    new.set_trailing(format!("{beside}\n{}", gaps[old.len()].1));
 }
 
 /// Sets the cache rules. Their tables stay as they are if the rule does.
@@ -136,6 +173,7 @@ mod tests {
     use super::*;
     use crate::machine::HostResources;
     use crate::table;
+    use crate::value::UserLine;
 
     fn rewritten(text: &str, name: &str, value: SettingValue) -> String {
         rewrite(text, &[(table::find(name).unwrap(), value)]).unwrap()
@@ -161,6 +199,22 @@ mod tests {
         let text = rewritten(text, "rule", SettingValue::Rules(vec![rule]));
         assert!(text.contains("# short\nnegative-ttl = \"40s\" # why\n") && text.ends_with("\n# gone\n"), "{text}");
         assert_eq!(rewritten("# mine", "timeout", SettingValue::Whole(4)), "# mine\n[network]\ntimeout = 4\n");
+    }
+
+    #[test]
+    fn the_items_of_an_array_keep_their_comments() {
+        let users = |names: &[&str]| {
+            SettingValue::Users(names.iter().map(|name| UserLine::parse(&[name, "off"]).unwrap()).collect())
+        };
+        let text = "user = [ # all\n  # shop\n  'b on', # ticket 1\n  'c on', # ticket 2\n  'd on' # ticket 3\n]\n";
+        assert_eq!(
+            rewritten(text, "user", users(&["a", "b", "d"])),
+            "user = [ # all\n  \"a off\",\n  # shop\n  \"b off\", # ticket 1\n  \"d off\", # ticket 3\n]\n\n# ticket 2\n"
+        );
+        let emptied = rewritten(text, "user", users(&[]));
+        assert!(emptied.parse::<DocumentMut>().is_ok() && comments(&emptied).count() == 5, "{emptied}");
+        let two_on_a_line = "user = ['a on', 'b on', # both\n]\n";
+        assert_eq!(rewritten(two_on_a_line, "user", users(&["a"])), "user = [\"a off\"]\n\n# both\n");
     }
 
     #[test]

@@ -5,6 +5,7 @@
 
 mod transfer;
 
+use larder_base::quote::is_unprintable;
 use larder_tls::authorities::Authorities;
 use larder_tls::https;
 use larder_tls::pem::PemFile;
@@ -312,7 +313,8 @@ impl S3Object {
         }
         let reason = match (element("Code"), element("Message")) {
             (Some(code), Some(message)) => {
-                format!("{code}: {:.300}", without_signed_urls(message.trim_end_matches('.')))
+                let message = format!("{code}: {}", message.trim_end_matches('.'));
+                format!("{:.350}", fit_to_show(&message, self.credentials.token()))
             }
             _ => response.status().canonical_reason().unwrap_or("unknown").to_owned(),
         };
@@ -355,8 +357,12 @@ impl S3Object {
     }
 }
 
-/// A service may quote the URL of a request, which has its signature and the session token.
-fn without_signed_urls(message: &str) -> String {
+/// A service's message without the session token, control characters and the URL of a request, which has its signature.
+fn fit_to_show(message: &str, token: Option<&str>) -> String {
+    let mut message = message.replace(is_unprintable, " ");
+    if let Some(token) = token.filter(|token| !token.is_empty()) {
+        message = message.replace(token, "(token)");
+    }
     let is_signed = |word: &str| word.to_ascii_lowercase().contains("x-amz-") && word.contains(['=', '%']);
     message.split_whitespace().map(|word| if is_signed(word) { "(URL)" } else { word }).collect::<Vec<_>>().join(" ")
 }
@@ -423,7 +429,8 @@ mod tests {
     #[test]
     fn errors_show_no_signature_and_no_token() {
         let message = "X-Amz-Credential is wrong in /b/k?X-Amz-Security-Token=hush&amp;X-Amz-Signature=1f here";
-        assert_eq!(without_signed_urls(message), "X-Amz-Credential is wrong in (URL) here");
+        assert_eq!(fit_to_show(message, None), "X-Amz-Credential is wrong in (URL) here");
+        assert_eq!(fit_to_show("\x1b[2J'hush' has expired", Some("hush")), "[2J'(token)' has expired");
     }
 
     #[test]
