@@ -19,7 +19,7 @@ const PROBES_MAX: usize = 64;
 /// The field of `CLUSTER INFO` that must be equal on all nodes.
 const VERSION_FIELD: &str = "cluster_protocol_version";
 
-const UPGRADE_ADVICE: &str =
+pub(super) const UPGRADE_ADVICE: &str =
     "Different versions of Larder form no cluster: stop all nodes, and start them all with the new version";
 
 /// Why some slots are not served. It displays what to do.
@@ -87,6 +87,20 @@ pub(super) fn show(cluster: &mut AdminConnection, job: &ClusterCommand) -> Resul
     report.correct(&results);
     print(&if job.json { format!("{}\n", report.json(topology)) } else { report.text(&queried) });
     report.outage().map_or(Ok(()), |outage| Err(AdminError::SlotsNotServed(outage)))
+}
+
+/// Fails if one of these nodes runs with another protocol version than the queried node.
+pub(super) fn check_versions(
+    cluster: &mut AdminConnection,
+    nodes: &[&NodeStatus],
+    job: &ClusterCommand,
+) -> Result<(), AdminError> {
+    let info = Info::new(cluster.call(&["CLUSTER", "INFO"])?);
+    let results = probe_all(nodes, info.get(VERSION_FIELD), job);
+    match nodes.iter().find(|node| results.get(&node.id) == Some(&ProbeResult::OtherVersion)) {
+        Some(node) => Err(AdminError::OtherVersion(node.address.clone())),
+        None => Ok(()),
+    }
 }
 
 fn probe_all(nodes: &[&NodeStatus], version: Option<&str>, job: &ClusterCommand) -> BTreeMap<String, ProbeResult> {
