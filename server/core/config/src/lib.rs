@@ -93,9 +93,6 @@ pub struct NodeConfig {
     pub notices: Vec<String>,
 }
 
-#[doc(hidden)]
-pub use NodeConfig as Run;
-
 /// All errors in a configuration. Displayed with one line per error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigErrors {

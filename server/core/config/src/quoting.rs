@@ -9,10 +9,16 @@ pub enum SplitError {
     UnbalancedQuotes,
     #[error("its \\x escapes are not UTF-8, and settings are text")]
     NotText,
+    /// Redis takes such a character for a part of the argument, and people do not see it.
+    #[error("found the invisible character U+{:04X}; remove it, or put the value in quotes", u32::from(*.0))]
+    Invisible(char),
 }
 
 /// Splits a line with [`SplitArgs::split`].
 pub fn split(line: &str) -> Result<Vec<String>, SplitError> {
+    if let Some(letter) = unquoted_invisible(line) {
+        return Err(SplitError::Invisible(letter));
+    }
     let mut args = SplitArgs::new();
     args.split(line.as_bytes()).map_err(|_| SplitError::UnbalancedQuotes)?;
     args.iter().map(|arg| String::from_utf8(arg.to_vec()).map_err(|_| SplitError::NotText)).collect()
@@ -22,11 +28,11 @@ pub fn split(line: &str) -> Result<Vec<String>, SplitError> {
 /// U+200D are not counted, since ordinary words have them.
 fn is_invisible(letter: char) -> bool {
     let has_no_width = matches!(letter, '\u{ad}' | '\u{200b}' | '\u{2060}' | '\u{feff}');
-    !matches!(letter, ' ' | '\t') && (letter.is_whitespace() || is_unprintable(letter) || has_no_width)
+    !matches!(letter, ' ' | '\t' | '\r' | '\n') && (letter.is_whitespace() || is_unprintable(letter) || has_no_width)
 }
 
 /// An invisible character before the first quote of a line, or after its last one.
-pub fn unquoted_invisible(line: &str) -> Option<char> {
+fn unquoted_invisible(line: &str) -> Option<char> {
     let mut parts = line.split(['"', '\'']);
     let ends = [parts.next(), parts.next_back()];
     ends.into_iter().flatten().flat_map(str::chars).find(|letter| is_invisible(*letter))
@@ -88,10 +94,10 @@ mod tests {
     }
 
     #[test]
-    fn invisible_characters_are_quoted() {
+    fn invisible_characters_need_quotes() {
         for word in ["a\u{200b}", "\u{a0}a", "a\u{202e}b"] {
-            assert!(unquoted_invisible(word).is_some(), "{word:?}");
-            assert_eq!(unquoted_invisible(&quote(word)), None, "{word:?}");
+            assert!(matches!(split(word), Err(SplitError::Invisible(_))), "{word:?}");
+            assert_eq!(words(&quote(word)), [word]);
         }
     }
 

@@ -34,13 +34,6 @@ fn read_at_depth(path: &Path, text: &str, depth: usize, parsed: &mut ParsedSourc
     for (number, line) in text.lines().enumerate() {
         let Some(line) = directive_in(line) else { continue };
         let source = SettingSource::File { path: Arc::clone(&path), line: number + 1, key: shown_name(line) };
-        // Redis takes such a character for a part of the value, and people do not see it.
-        if let Some(letter) = quoting::unquoted_invisible(line) {
-            let code = u32::from(letter);
-            let problem = format!("found the invisible character U+{code:04X}; remove it, or put the value in quotes");
-            parsed.errors.push(ConfigError::new(source, problem));
-            continue;
-        }
         match quoting::split(line) {
             Ok(args) => directive(args, source, depth, parsed),
             Err(problem) => parsed.errors.push(ConfigError::new(source, problem.to_string())),

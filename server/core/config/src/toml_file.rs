@@ -174,6 +174,7 @@ enum TomlValueError {
 fn args(id: SettingId, value: &DeValue<'_>) -> Result<Vec<String>, TomlValueError> {
     let kind = id.row().kind;
     let many = kind.takes_many_args();
+    let takes_any_word = matches!(kind, SettingKind::Text { .. } | SettingKind::Renames | SettingKind::Events);
     match value {
         DeValue::String(text) => split_args(id, text).map_err(TomlValueError::Arguments),
         DeValue::Integer(mode) if mode.radix() == 8 && matches!(kind, SettingKind::FileMode) => {
@@ -181,9 +182,7 @@ fn args(id: SettingId, value: &DeValue<'_>) -> Result<Vec<String>, TomlValueErro
         }
         DeValue::Integer(integer) => Ok(vec![decimal(integer)?]),
         DeValue::Float(float) => Ok(vec![float.as_str().to_owned()]),
-        DeValue::Boolean(_) if matches!(kind, SettingKind::Text { .. }) && id.row().effect == Effect::Works => {
-            Err(TomlValueError::Boolean)
-        }
+        DeValue::Boolean(_) if takes_any_word && id.row().effect == Effect::Works => Err(TomlValueError::Boolean),
         DeValue::Boolean(on) => Ok(vec![if *on { "yes" } else { "no" }.to_owned()]),
         DeValue::Array(items) if many => match items.is_empty() {
             true => Ok(vec![String::new()]),
@@ -246,7 +245,11 @@ mod tests {
         for text in ["unixsocketperm = 0o770", "unixsocketperm = 770"] {
             assert_eq!(found(text), [("unixsocketperm", "770".to_owned())]);
         }
-        assert!(errors("requirepass = false")[0].contains("found true or false where a text is expected"));
+        for text in ["requirepass = false", "rename-command = { FLUSHALL = false }", "notify-keyspace-events = false"] {
+            assert!(errors(text)[0].contains("found true or false where a text is expected"), "{text}");
+        }
+        let [error] = &errors("user = ['default\u{a0}on\u{a0}>hush']")[..] else { panic!("one error is expected") };
+        assert!(error.starts_with("node.toml:1: user: found the invisible character U+00A0"), "{error}");
     }
 
     #[test]

@@ -69,9 +69,6 @@ enum AdminError {
     HoldsData { address: String, slots: u64 },
     #[error("the cluster does not serve all slots. {0}")]
     SlotsNotServed(Outage),
-    /// The node at this address only seems to be lost.
-    #[error("{0} runs with another protocol version, so nothing was changed. {advice}", advice = status::UPGRADE_ADVICE)]
-    OtherVersion(String),
     /// Why the slots that should move do not.
     #[error("the cluster is not balanced, and no slots move: {0}")]
     CannotRebalance(String),
@@ -118,7 +115,7 @@ fn run(matches: &ArgMatches, config: &Config) -> Result<(), AdminError> {
         }
         ClusterAction::Drain { node, .. } => cluster.drain(node, job)?,
         ClusterAction::Remove { node, force } => {
-            cluster.remove(node, *force, job)?;
+            cluster.remove(node, *force)?;
             print(
                 "The node is removed from the cluster. Stop it. If it starts again with its folder, it rejoins without keys.\n",
             );
@@ -218,9 +215,8 @@ impl AdminConnection {
         Ok(id)
     }
 
-    fn remove(&mut self, name: &str, force: bool, job: &ClusterCommand) -> Result<(), AdminError> {
+    fn remove(&mut self, name: &str, force: bool) -> Result<(), AdminError> {
         let node = self.named(name)?;
-        status::check_versions(self, &[&node], job)?;
         // The leader decides. What this node knows may be out of date, so it only explains a refusal.
         self.change("forget", &node.id, force).map(drop).map_err(|error| match error {
             AdminError::Node(NodeError::Refused { .. }) if !force && (node.slot_count() > 0 || !node.is_primary) => {

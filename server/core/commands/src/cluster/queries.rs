@@ -388,7 +388,6 @@ pub fn cluster_info_text(engine: &Engine, view: Arc<ClusterView>) -> String {
         ("total_cluster_links_buffer_limit_exceeded", 0),
         ("cluster_voters", availability.control.voters.len() as u64),
         ("cluster_voters_reachable", availability.reachable_voters() as u64),
-        ("cluster_protocol_version", larder_cluster::bus::PROTOCOL_VERSION.into()),
     ];
     let mut text = format!("cluster_state:{}\r\n", if is_ok { "ok" } else { "fail" });
     fields.iter().for_each(|(name, value)| {

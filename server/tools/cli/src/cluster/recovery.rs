@@ -292,10 +292,6 @@ fn confirm() -> Result<bool, AdminError> {
 /// Runs `larder cluster recover` through the node at this address.
 pub(super) fn run(at: &str, job: &ClusterCommand, is_confirmed: bool) -> Result<(), AdminError> {
     let survey = Survey::take(at, job)?;
-    let mut cluster = AdminConnection::open(at, job)?;
-    let nodes = cluster.nodes()?;
-    let survivors: Vec<_> = nodes.iter().filter(|node| survey.survivors.contains_key(&node.id)).collect();
-    super::status::check_versions(&mut cluster, &survivors, job)?;
     let source = survey.choose_source()?;
     if !job.json {
         print(&survey.plan_text(source));

@@ -16,21 +16,12 @@ use std::thread;
 /// The number of nodes that are asked at a time.
 const PROBES_MAX: usize = 64;
 
-/// The field of `CLUSTER INFO` that must be equal on all nodes.
-const VERSION_FIELD: &str = "cluster_protocol_version";
-
-pub(super) const UPGRADE_ADVICE: &str =
-    "Different versions of Larder form no cluster: stop all nodes, and start them all with the new version";
-
 /// Why some slots are not served. It displays what to do.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Outage {
     /// The cluster is starting or failing over, and needs no help.
     #[error("It is starting or failing over, so try again in a moment. If this lasts, see the logs of the nodes")]
     Passing,
-    /// Some nodes have another protocol version.
-    #[error("{UPGRADE_ADVICE}")]
-    MixedVersions,
     /// Most voters are unreachable.
     #[error("Start its unreachable voters; if they are lost for good: larder cluster recover")]
     NoMajority,
@@ -53,8 +44,6 @@ pub enum Outage {
 enum ProbeResult {
     Serving,
     NotServing,
-    /// It has another protocol version than the queried node, so the two have no link.
-    OtherVersion,
     /// Nothing answers at its address, or another node does.
     Silent,
     /// It answers but does not tell, for example because it refuses the login.
@@ -79,35 +68,20 @@ pub(super) fn show(cluster: &mut AdminConnection, job: &ClusterCommand) -> Resul
     let queried = cluster.call(&["CLUSTER", "MYID"])?;
     let (nodes, topology) = cluster.nodes_and_topology()?;
     let mut report = StatusReport { nodes, details: TopologyDetails::of(&topology), info };
-    // The queried node is known to run, so it shows whether announced addresses work from here. A node that seems to be
-    // down may run another version.
+    // The queried node is known to run, so it shows whether announced addresses work from here.
     let asked: Vec<&NodeStatus> =
-        report.nodes.iter().filter(|node| !node.slots.is_empty() || node.id == queried || !node.is_up).collect();
-    let results = probe_all(&asked, report.info.get(VERSION_FIELD), job);
+        report.nodes.iter().filter(|node| !node.slots.is_empty() || node.id == queried).collect();
+    let results = probe_all(&asked, job);
     report.correct(&results);
     print(&if job.json { format!("{}\n", report.json(topology)) } else { report.text(&queried) });
     report.outage().map_or(Ok(()), |outage| Err(AdminError::SlotsNotServed(outage)))
 }
 
-/// Fails if one of these nodes runs with another protocol version than the queried node.
-pub(super) fn check_versions(
-    cluster: &mut AdminConnection,
-    nodes: &[&NodeStatus],
-    job: &ClusterCommand,
-) -> Result<(), AdminError> {
-    let info = Info::new(cluster.call(&["CLUSTER", "INFO"])?);
-    let results = probe_all(nodes, info.get(VERSION_FIELD), job);
-    match nodes.iter().find(|node| results.get(&node.id) == Some(&ProbeResult::OtherVersion)) {
-        Some(node) => Err(AdminError::OtherVersion(node.address.clone())),
-        None => Ok(()),
-    }
-}
-
-fn probe_all(nodes: &[&NodeStatus], version: Option<&str>, job: &ClusterCommand) -> BTreeMap<String, ProbeResult> {
+fn probe_all(nodes: &[&NodeStatus], job: &ClusterCommand) -> BTreeMap<String, ProbeResult> {
     let mut results = BTreeMap::new();
     for batch in nodes.chunks(PROBES_MAX) {
         thread::scope(|scope| {
-            let probes: Vec<_> = batch.iter().map(|&node| scope.spawn(move || probe(node, version, job))).collect();
+            let probes: Vec<_> = batch.iter().map(|&node| scope.spawn(move || probe(node, job))).collect();
             for (node, handle) in batch.iter().zip(probes) {
                 results.insert(node.id.clone(), handle.join().unwrap_or(ProbeResult::Unknown));
             }
@@ -116,17 +90,13 @@ fn probe_all(nodes: &[&NodeStatus], version: Option<&str>, job: &ClusterCommand)
     results
 }
 
-/// Asks a node about itself. `version` is the protocol version of the queried node.
-fn probe(node: &NodeStatus, version: Option<&str>, job: &ClusterCommand) -> ProbeResult {
+fn probe(node: &NodeStatus, job: &ClusterCommand) -> ProbeResult {
     let ask = || -> Result<ProbeResult, AdminError> {
         let mut connection = AdminConnection::open(&node.address, job)?;
         if connection.call(&["CLUSTER", "MYID"])? != node.id {
             return Ok(ProbeResult::Silent);
         }
         let info = Info::new(connection.call(&["CLUSTER", "INFO"])?);
-        if info.get(VERSION_FIELD) != version {
-            return Ok(ProbeResult::OtherVersion);
-        }
         Ok(match info.get("cluster_my_state") {
             Some("ok") => ProbeResult::Serving,
             Some(_) => ProbeResult::NotServing,
@@ -147,12 +117,6 @@ fn probe(node: &NodeStatus, version: Option<&str>, job: &ClusterCommand) -> Prob
 impl StatusReport {
     /// Replaces the queried node's view of the primaries by their own.
     fn correct(&mut self, results: &BTreeMap<String, ProbeResult>) {
-        for node in &mut self.nodes {
-            if results.get(&node.id) == Some(&ProbeResult::OtherVersion) {
-                self.details.other_version.insert(node.id.clone());
-                node.is_up = false;
-            }
-        }
         if !results.values().any(|result| matches!(result, ProbeResult::Serving | ProbeResult::NotServing)) {
             // No shard explains the failure that the queried node reports, so none is known to be served.
             if self.info.get("cluster_state") != Some("ok") && self.down().next().is_none() {
@@ -175,7 +139,7 @@ impl StatusReport {
                     node.is_up = true;
                 }
                 Some(ProbeResult::Silent) => node.is_up = false,
-                Some(ProbeResult::OtherVersion | ProbeResult::Unknown) | None => {}
+                Some(ProbeResult::Unknown) | None => {}
             }
         }
     }
@@ -204,9 +168,6 @@ impl StatusReport {
         let is_current = self.info.get("cluster_my_state") != Some("not_in_cluster");
         if is_assigned && is_current && self.down().next().is_none() {
             return None;
-        }
-        if !self.details.other_version.is_empty() {
-            return Some(Outage::MixedVersions);
         }
         let has_successor = |primary: &NodeStatus| {
             let mut replicas = self.nodes.iter().filter(|node| node.follows.as_ref() == Some(&primary.id));
@@ -255,9 +216,7 @@ impl StatusReport {
                 text.push_str(&format!("warning: the node at {address} may not join: {reason}\n"));
             }
         }
-        if !self.details.other_version.is_empty() {
-            text.push_str(&format!("warning: some nodes have another protocol version. {UPGRADE_ADVICE}\n"));
-        } else if self.lacks_majority() {
+        if self.lacks_majority() {
             text.push_str("warning: most voters are unreachable. If they are lost for good: larder cluster recover\n");
         } else {
             text.push_str(self.details.voter_warning(&self.nodes));
@@ -296,7 +255,6 @@ impl StatusReport {
         topology["unserved_shards"] = unserved;
         for listed in topology["nodes"].as_array_mut().into_iter().flatten() {
             let Some(node) = self.nodes.iter().find(|node| listed["id"] == node.id.as_str()) else { continue };
-            listed["other_version"] = json!(self.details.other_version.contains(&node.id));
             if listed["alive"] != node.is_up {
                 listed["alive"] = json!(node.is_up);
                 listed["health"] = json!(if node.is_up { "online" } else { "failed" });
@@ -308,7 +266,7 @@ impl StatusReport {
 
 #[cfg(test)]
 mod tests {
-    use super::ProbeResult::{NotServing, OtherVersion, Serving, Silent};
+    use super::ProbeResult::{NotServing, Serving, Silent};
     use super::*;
 
     /// Primaries `a` and `b` that the queried node lists as up, after they have answered. `c` is the replica of `a`.
@@ -332,18 +290,6 @@ mod tests {
         assert_eq!(report(Some("c"), Serving, Silent).outage(), Some(Outage::PrimariesLost(vec!["b:1".to_owned()])));
         assert_eq!(report(Some("c"), Silent, Serving).outage(), Some(Outage::Passing), "its replica takes over");
         assert_eq!(report(None, NotServing, NotServing).outage(), Some(Outage::Passing), "it has just started");
-    }
-
-    #[test]
-    fn a_node_of_another_version_is_named_and_not_given_up() {
-        for (leader, a) in [(Some("c"), Serving), (None, OtherVersion)] {
-            let report = report(leader, a, OtherVersion);
-            assert_eq!(report.outage(), Some(Outage::MixedVersions));
-            let text = report.text("c");
-            assert!(text.lines().any(|line| line.contains("b:1") && line.ends_with("other version")), "{text}");
-            assert!(text.contains(UPGRADE_ADVICE) && !text.contains("recover"), "{text}");
-            assert_eq!(report.json(json!({ "nodes": [{ "id": "b" }] }))["nodes"][0]["other_version"], true);
-        }
     }
 
     #[test]

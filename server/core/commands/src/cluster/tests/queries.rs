@@ -137,9 +137,8 @@ fn the_state_has_named_fields() {
                 cluster_slots_fail:0 cluster_known_nodes:5 cluster_size:2 cluster_current_epoch:10 cluster_my_epoch:7 \
                 cluster_stats_messages_sent:0 cluster_stats_messages_received:0 \
                 total_cluster_links_buffer_limit_exceeded:0 cluster_voters:0 cluster_voters_reachable:0 \
-                cluster_protocol_version:N cluster_leader:none cluster_my_state:ok";
-    let text = text.replace(":N", &format!(":{}", larder_cluster::bus::PROTOCOL_VERSION));
-    client.check("CLUSTER INFO", &format!("${} {text}", text.len() + 18));
+                cluster_leader:none cluster_my_state:ok";
+    client.check("CLUSTER INFO", &format!("${} {text}", text.len() + 17));
     set_peer(&client, 3, Health::Suspected, 1);
     assert_eq!(
         ["state", "slots_pfail", "slots_ok"].map(|name| field(&mut client, &format!("cluster_{name}"))),
