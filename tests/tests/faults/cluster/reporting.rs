@@ -45,6 +45,21 @@ fn a_node_that_does_not_vote_reports_the_loss_of_its_leader_and_primary() {
 }
 
 #[test]
+#[ignore = "the backup waits for 30 s; tests/long runs it"]
+fn a_primary_that_may_have_been_replaced_gives_no_backup() {
+    let mut cluster = Cluster::start(3, &[("--cluster-replicas", "2")]);
+    let primary = cluster.primary_of("key");
+    assert!(run(&cluster, primary, "backup backup.rdb").status.success());
+    for replica in cluster.replicas_of(primary) {
+        cluster.kill(replica);
+    }
+    let has_no_lease = |cluster: &Cluster| cluster.client(primary).text("CLUSTER INFO").contains("no_majority");
+    cluster.wait_until("its lease has ended", has_no_lease);
+    let output = run(&cluster, primary, "backup backup.rdb");
+    assert!(!output.status.success() && output.stderr.contains("no node serves slot 0"), "{}", output.stderr);
+}
+
+#[test]
 fn a_cluster_that_serves_without_a_leader_is_ready_with_a_warning() {
     let _permit = side_by_side();
     let mut cluster = Cluster::prepare(3, &[("--cluster-replicas", "0")]);
