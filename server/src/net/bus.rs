@@ -638,6 +638,9 @@ impl Bus {
     /// Passes a command's request to the control plane.
     fn submit_request(&mut self, ticket: u64, request: ClusterRequest) {
         let now = self.now();
+        if let Some(why) = self.refusal_for_versions(&request) {
+            return self.engine.cluster.complete_request(ticket, Err(ClusterRequestError::Refused(why)));
+        }
         let Some(request) = self.take_operator_request(now, ticket, request) else { return };
         match (&mut self.membership, request) {
             (MembershipState::Joining(_), _) => {

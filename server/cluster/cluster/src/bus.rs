@@ -14,7 +14,8 @@ mod tests;
 
 pub use frame::{FRAME_BYTES_MAX, FrameError, FrameReader, FrameWriter};
 pub use handshake::{
-    HandshakeProgress, NONCE_BYTES, PROTOCOL_VERSION, PeerHandshake, PeerIdentity, PeerRejection, VerifiedPeer,
+    HandshakeProgress, NONCE_BYTES, PROTOCOL_VERSION, PeerHandshake, PeerIdentity, PeerRejection, UPGRADE_ADVICE,
+    VerifiedPeer,
 };
 pub use message::{ChangeOutcome, Message, decode, encode};
 pub use proof::{ProofPurpose, peer_proof, verify_peer_proof};

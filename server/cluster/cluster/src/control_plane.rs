@@ -145,6 +145,8 @@ pub struct HealthSummary {
     pub silent: BTreeSet<Id>,
     /// The offset of each node in the stream of its shard.
     pub offsets: BTreeMap<Id, u64>,
+    /// Nodes that run, but have another protocol version.
+    pub other_version: BTreeSet<Id>,
 }
 
 /// Why the control plane cannot continue.

@@ -210,6 +210,14 @@ impl Orchestrator {
     /// Records that a node runs, but cannot report because it has another protocol version. Its data is not given up.
     pub fn note_other_version(&mut self, now: Duration, id: Id) {
         self.other_version_at.insert(id, now);
+        self.gone.remove(&id);
+    }
+
+    /// The nodes that have just answered with another protocol version, and have not stopped since.
+    pub fn nodes_of_other_version(&self, now: Duration) -> BTreeSet<Id> {
+        let is_running =
+            |id: &Id, at: Duration| now.saturating_sub(at) <= self.settings.silence_max && !self.gone.contains(id);
+        self.other_version_at.iter().filter(|(id, at)| is_running(id, **at)).map(|(id, _)| *id).collect()
     }
 
     /// Handles the report of a node and returns the reply.
@@ -229,6 +237,7 @@ impl Orchestrator {
         };
         self.reports.insert(id, LastReport { first_seen, received_at: now, returns, report });
         self.gone.remove(&id);
+        self.other_version_at.remove(&id);
         let Some(shard_id) = node.shard else { return ReportReply::default() };
         let shard = topology.shard(shard_id).filter(|shard| shard.primary == id && shard.has_valid_primary());
         let Some(shard) = shard else { return ReportReply::default() };

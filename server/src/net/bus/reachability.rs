@@ -2,10 +2,10 @@
 
 use super::link::{LinkCloseReason, LinkDirection};
 use super::{Bus, DialTarget, MembershipState, WARN_INTERVAL};
-use larder_cluster::bus::Message;
+use larder_cluster::bus::{Message, UPGRADE_ADVICE};
 use larder_cluster::id::Id;
-use larder_cluster::topology::Topology;
-use larder_engine::cluster::{ControlStatus, Health, Leadership, PeerStatus, PeerStatuses};
+use larder_cluster::topology::{NodeEndpoint, Topology, TopologyChange};
+use larder_engine::cluster::{ClusterRequest, ControlStatus, Health, Leadership, PeerStatus, PeerStatuses};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -131,6 +131,29 @@ impl Bus {
         }
     }
 
+    /// Why a request must not run beside a member of another version: it would take that member for lost, or move data
+    /// without it.
+    pub(super) fn refusal_for_versions(&self, request: &ClusterRequest) -> Option<String> {
+        let is_affected = match request {
+            ClusterRequest::Change(change) => matches!(
+                change,
+                TopologyChange::Forget { .. }
+                    | TopologyChange::SetLeaving { is_leaving: true, .. }
+                    | TopologyChange::Replicate { .. }
+                    | TopologyChange::ReleaseSlots { .. }
+            ),
+            ClusterRequest::Failover { .. } | ClusterRequest::PreviewRecovery | ClusterRequest::Recover => true,
+            ClusterRequest::Meet { .. } | ClusterRequest::Reset { .. } => false,
+        };
+        if !is_affected {
+            return None;
+        }
+        let MembershipState::Joined(control) = &self.membership else { return None };
+        let other = self.engine.cluster.control_status().other_version.pop_first()?;
+        let NodeEndpoint { host, port, .. } = &control.topology().node(other)?.facts.address;
+        Some(format!("{host}:{port} runs with another protocol version, so nothing was changed. {UPGRADE_ADVICE}"))
+    }
+
     /// Names a peer that has another protocol version. That explains a wait better than all other failures.
     fn version_mismatch(&self, targets: &[DialTarget]) -> Option<String> {
         targets.iter().find_map(|target| match &self.dials.get(target)?.failure {
@@ -166,10 +189,13 @@ impl Bus {
         let MembershipState::Joined(control) = &self.membership else { return };
         let (topology, before) = (control.topology(), self.engine.cluster.peers());
         let mut silent = control.health().silent.clone();
+        let mut other_version = control.health().other_version.clone();
         if is_leaderless {
             let is_unreachable =
                 |id: &Id| !self.links_by_node.contains_key(id) && (silent.contains(id) || self.was_dialed(*id));
             silent = topology.nodes().keys().copied().filter(is_unreachable).collect();
+            let has_other_version = |id: &Id| self.version_mismatch(&[DialTarget::Node(*id)]).is_some();
+            other_version = silent.iter().copied().filter(has_other_version).collect();
         }
         silent.remove(&self.identity.node);
         let status = |id: &Id| {
@@ -196,7 +222,7 @@ impl Bus {
         };
         let voters = control.members().voters;
         let voters = voters.iter().filter_map(|voter| topology.node_by_number(voter.0)).map(|(id, _)| id).collect();
-        self.engine.cluster.set_control_status(ControlStatus { leadership, voters });
+        self.engine.cluster.set_control_status(ControlStatus { leadership, voters, other_version });
         self.engine.cluster.set_peers(status);
     }
 

@@ -217,9 +217,11 @@ impl AdminConnection {
 
     fn remove(&mut self, name: &str, force: bool) -> Result<(), AdminError> {
         let node = self.named(name)?;
+        let has_other_version = self.details().is_ok_and(|details| !details.other_version.is_empty());
+        let holds_data = node.slot_count() > 0 || !node.is_primary;
         // The leader decides. What this node knows may be out of date, so it only explains a refusal.
         self.change("forget", &node.id, force).map(drop).map_err(|error| match error {
-            AdminError::Node(NodeError::Refused { .. }) if !force && (node.slot_count() > 0 || !node.is_primary) => {
+            AdminError::Node(NodeError::Refused { .. }) if !force && holds_data && !has_other_version => {
                 AdminError::HoldsData { slots: node.slot_count(), address: node.address }
             }
             other => other,

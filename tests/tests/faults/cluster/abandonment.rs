@@ -1,9 +1,11 @@
 //! Shards without a live member: their requests fail at once, and with `cluster-abandon-after` their keys become misses.
 
 use crate::cluster::side_by_side;
+use crate::cluster::status::run_cluster_command;
 use larder_tests::cluster::{Cluster, WAIT_MAX};
 use std::io::{Read, Write};
 use std::net::TcpListener;
+use std::thread;
 use std::time::{Duration, Instant};
 
 /// Starts three shards, and sets a key on the last node. Returns the key.
@@ -84,7 +86,7 @@ fn answer_with_another_version(listener: &TcpListener, time: Duration) {
                 stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
                 let _ = stream.read_exact(&mut vec![0; greeting.len()]).and_then(|()| stream.write_all(&greeting));
             }
-            Err(_) => std::thread::sleep(Duration::from_millis(10)),
+            Err(_) => thread::sleep(Duration::from_millis(10)),
         }
     }
 }
@@ -94,9 +96,29 @@ fn a_node_that_runs_another_version_is_named_and_keeps_its_keys() {
     let _permit = side_by_side();
     let (mut cluster, key) = start_abandoning();
     cluster.client(2).check("SAVE", "OK");
+    let (id, address) = (cluster.id(2), cluster.address(2));
     cluster.kill(2);
     let listener = TcpListener::bind((cluster.address(2).ip(), cluster.bus_port(2))).unwrap();
-    answer_with_another_version(&listener, Duration::from_secs(8));
+    answer_with_another_version(&listener, Duration::from_secs(6));
+    // One of the two nodes is not the leader.
+    for node in [0, 1] {
+        let run = |words: &str| {
+            thread::scope(|scope| {
+                let tool = scope.spawn(|| run_cluster_command(&cluster, node, words));
+                while !tool.is_finished() {
+                    answer_with_another_version(&listener, Duration::from_millis(50));
+                }
+                tool.join().unwrap()
+            })
+        };
+        cluster.wait_until("the status names the version", |_| run("status").contains("other version"));
+        for words in
+            [format!("remove {id}"), format!("remove {id} --force"), format!("drain {id}"), "recover --yes".to_owned()]
+        {
+            let output = run(&words);
+            assert!(output.contains(&format!("{address} runs with another protocol version")), "{words}: {output}");
+        }
+    }
     let logs = cluster.log(0) + &cluster.log(1);
     assert!(logs.contains("it has protocol version 9, and this node has"), "{logs}");
     drop(listener);

@@ -18,7 +18,11 @@ use crate::id::Id;
 
 /// The version of all protocols between the nodes of a cluster. Nodes of different versions refuse each other, so any change
 /// of a message or of an internal command only has to raise it.
-pub const PROTOCOL_VERSION: u16 = 10;
+pub const PROTOCOL_VERSION: u16 = 11;
+
+/// What to do about nodes of different protocol versions.
+pub const UPGRADE_ADVICE: &str =
+    "Different versions of Larder form no cluster: to upgrade, stop all nodes, and start them all with the new version";
 
 /// The start of every greeting.
 const MAGIC: &[u8; 5] = b"LDRB\x01";
@@ -55,10 +59,7 @@ pub enum PeerRejection {
     /// The peer has begun a TLS handshake.
     #[error("it uses TLS: set `tls-cluster` to the same value on all nodes")]
     Tls,
-    #[error(
-        "it has protocol version {found}, and this node has {PROTOCOL_VERSION}. Different versions of Larder form no \
-         cluster: to upgrade, stop all nodes, and start them all with the new version"
-    )]
+    #[error("it has protocol version {found}, and this node has {PROTOCOL_VERSION}. {UPGRADE_ADVICE}")]
     Version { found: u16 },
     #[error("it has a different secret: set `cluster-secret` to the same value on all nodes")]
     Secret,

@@ -153,12 +153,15 @@ pub fn encode(message: &Message) -> Vec<u8> {
             to.byte(9).number(*number).id(cluster).id(&former.unwrap_or(NO_ID)).flag(*sender_stays);
             to.text(host).number((*bus_port).into());
         }
-        Message::Health(HealthSummary { silent, offsets }) => {
+        Message::Health(HealthSummary { silent, offsets, other_version }) => {
             to.byte(5).list(silent.iter(), |to, id| {
                 to.id(id);
             });
             to.list(offsets.iter(), |to, (id, offset)| {
                 to.id(id).number(*offset);
+            });
+            to.list(other_version.iter(), |to, id| {
+                to.id(id);
             });
         }
     }
@@ -223,6 +226,7 @@ pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
         5 => Message::Health(HealthSummary {
             silent: from.list(NODES_MAX, ByteReader::id)?.into_iter().collect(),
             offsets: from.list(NODES_MAX, |from| Ok((from.id()?, from.number()?)))?.into_iter().collect(),
+            other_version: from.list(NODES_MAX, ByteReader::id)?.into_iter().collect(),
         }),
         6 => Message::FailOver { number: from.number()?, node: from.id()?, forced: from.flag()? },
         7 => Message::PrepareStop { incarnation: from.number()? },

@@ -201,6 +201,7 @@ fn messages() -> impl Strategy<Value = Message> {
         }),
         (vec(id(), 0..9), vec((id(), any::<u64>()), 0..9)).prop_map(|(silent, offsets)| {
             Message::Health(HealthSummary {
+                other_version: silent.iter().step_by(2).copied().collect(),
                 silent: silent.into_iter().collect(),
                 offsets: offsets.into_iter().collect(),
             })

@@ -202,12 +202,11 @@ impl<D: Disk> ControlPlane<D> {
     /// Sends the health summary to all nodes that are alive.
     fn broadcast_health(&mut self, now: Duration) {
         let orchestrator = self.leader_state.as_ref().and_then(|leader| leader.orchestrator.as_ref());
-        let Some((silent, offsets)) = orchestrator.map(|orchestrator| orchestrator.health(now, &self.topology)) else {
-            return;
-        };
+        let Some(orchestrator) = orchestrator else { return };
+        let (silent, offsets) = orchestrator.health(now, &self.topology);
         let turns =
             if silent == self.health.silent { self.topology.nodes().len().div_ceil(HEALTH_RECEIVERS_MAX) } else { 1 };
-        self.health = HealthSummary { silent, offsets };
+        self.health = HealthSummary { silent, offsets, other_version: orchestrator.nodes_of_other_version(now) };
         let turn = (self.ticks / HEALTH_TICKS) as usize % turns.max(1);
         let due = self.topology.nodes().keys().skip(turn).step_by(turns.max(1));
         let others = due.filter(|id| **id != self.me.node && !self.health.silent.contains(id));

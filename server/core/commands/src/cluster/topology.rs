@@ -42,6 +42,7 @@ pub fn topology_json(engine: &Engine, view: &ClusterView) -> Value {
         "moves": moves(view),
         "manual_slots": view.topology.manual_slots().len(),
         "voters": availability.control.voters.iter().map(Id::to_string).collect::<Vec<String>>(),
+        "other_version": availability.control.other_version.iter().map(Id::to_string).collect::<Vec<String>>(),
         "unserved_shards": availability.unserved_shards().iter().map(|shard| shard.0).collect::<Vec<_>>(),
         // Nodes that have recently asked to join.
         "refused": refused.collect::<Vec<Value>>(),

@@ -47,6 +47,8 @@ impl Health {
 pub struct ControlStatus {
     pub leadership: Leadership,
     pub voters: BTreeSet<Id>,
+    /// Members that seem to be down, but run with another protocol version.
+    pub other_version: BTreeSet<Id>,
 }
 
 /// Whether the node is in contact with a leader.

@@ -18,7 +18,7 @@ pub struct TopologyDetails {
     pub not_serving: BTreeSet<String>,
     /// Primaries that serve clients, although the cluster reports them as unreachable.
     pub cut_off: BTreeSet<String>,
-    /// Nodes with another protocol version than the queried node.
+    /// Nodes that run with another protocol version than the queried node.
     pub other_version: BTreeSet<String>,
     /// Nodes with all data of their shards.
     pub in_sync: BTreeSet<String>,
@@ -44,6 +44,8 @@ impl TopologyDetails {
         let has_manual = manual_slots > 0 || items(&topology["nodes"]).any(|node| node["manual"] == true);
         let mut details = TopologyDetails { leader, manual_slots, has_manual, ..TopologyDetails::default() };
         details.voters = items(&topology["voters"]).filter_map(Value::as_str).map(str::to_owned).collect();
+        details.other_version =
+            items(&topology["other_version"]).filter_map(Value::as_str).map(str::to_owned).collect();
         for node in items(&topology["nodes"]) {
             let Some(id) = node["id"].as_str() else { continue };
             if node["leaving"] == true {

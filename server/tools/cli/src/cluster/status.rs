@@ -6,6 +6,7 @@
 use super::details::{TopologyDetails, items};
 use super::{AdminConnection, AdminError, ClusterCommand, NodeStatus, print, table};
 use larder_base::info::Info;
+use larder_cluster::bus::UPGRADE_ADVICE;
 use larder_remote::{ConnectError, NodeError};
 use larder_wire::slot::SLOTS;
 use serde_json::{Value, json};
@@ -22,6 +23,9 @@ pub enum Outage {
     /// The cluster is starting or failing over, and needs no help.
     #[error("It is starting or failing over, so try again in a moment. If this lasts, see the logs of the nodes")]
     Passing,
+    /// Some nodes have another protocol version.
+    #[error("{UPGRADE_ADVICE}")]
+    MixedVersions,
     /// Most voters are unreachable.
     #[error("Start its unreachable voters; if they are lost for good: larder cluster recover")]
     NoMajority,
@@ -69,8 +73,9 @@ pub(super) fn show(cluster: &mut AdminConnection, job: &ClusterCommand) -> Resul
     let (nodes, topology) = cluster.nodes_and_topology()?;
     let mut report = StatusReport { nodes, details: TopologyDetails::of(&topology), info };
     // The queried node is known to run, so it shows whether announced addresses work from here.
-    let asked: Vec<&NodeStatus> =
-        report.nodes.iter().filter(|node| !node.slots.is_empty() || node.id == queried).collect();
+    let is_asked = |node: &&NodeStatus| !node.slots.is_empty() || node.id == queried;
+    let has_same_version = |node: &&NodeStatus| !report.details.other_version.contains(&node.id);
+    let asked: Vec<&NodeStatus> = report.nodes.iter().filter(is_asked).filter(has_same_version).collect();
     let results = probe_all(&asked, job);
     report.correct(&results);
     print(&if job.json { format!("{}\n", report.json(topology)) } else { report.text(&queried) });
@@ -169,6 +174,9 @@ impl StatusReport {
         if is_assigned && is_current && self.down().next().is_none() {
             return None;
         }
+        if !self.details.other_version.is_empty() {
+            return Some(Outage::MixedVersions);
+        }
         let has_successor = |primary: &NodeStatus| {
             let mut replicas = self.nodes.iter().filter(|node| node.follows.as_ref() == Some(&primary.id));
             replicas.any(|node| node.is_up && self.details.in_sync.contains(&node.id))
@@ -216,7 +224,9 @@ impl StatusReport {
                 text.push_str(&format!("warning: the node at {address} may not join: {reason}\n"));
             }
         }
-        if self.lacks_majority() {
+        if !self.details.other_version.is_empty() {
+            text.push_str(&format!("warning: some nodes have another protocol version. {UPGRADE_ADVICE}\n"));
+        } else if self.lacks_majority() {
             text.push_str("warning: most voters are unreachable. If they are lost for good: larder cluster recover\n");
         } else {
             text.push_str(self.details.voter_warning(&self.nodes));
@@ -290,6 +300,19 @@ mod tests {
         assert_eq!(report(Some("c"), Serving, Silent).outage(), Some(Outage::PrimariesLost(vec!["b:1".to_owned()])));
         assert_eq!(report(Some("c"), Silent, Serving).outage(), Some(Outage::Passing), "its replica takes over");
         assert_eq!(report(None, NotServing, NotServing).outage(), Some(Outage::Passing), "it has just started");
+    }
+
+    #[test]
+    fn a_node_of_another_version_is_named_and_not_given_up() {
+        for (leader, a) in [(Some("c"), Serving), (None, Silent)] {
+            let mut report = report(leader, a, Silent);
+            report.nodes[1].is_up = false;
+            report.details.other_version.insert("b".to_owned());
+            assert_eq!(report.outage(), Some(Outage::MixedVersions));
+            let text = report.text("c");
+            assert!(text.lines().any(|line| line.contains("b:1") && line.ends_with("other version")), "{text}");
+            assert!(text.contains(UPGRADE_ADVICE) && !text.contains("recover"), "{text}");
+        }
     }
 
     #[test]

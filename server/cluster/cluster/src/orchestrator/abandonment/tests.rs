@@ -178,7 +178,9 @@ fn a_node_with_another_protocol_version_keeps_its_slots_while_it_runs() {
         cluster.orchestrator.note_other_version(cluster.now, id(3));
         cluster.run(1000);
     }
+    assert_eq!(cluster.orchestrator.nodes_of_other_version(cluster.now), [id(3)].into());
     cluster.run(8000);
+    assert!(cluster.orchestrator.nodes_of_other_version(cluster.now).is_empty(), "it may have lost power");
     assert!(!cluster.is_suspended() && cluster.topology.shard(SHARD).is_some(), "it has the time to restart");
     cluster.run(2000);
     assert_eq!(cluster.topology.shard(SHARD), None);

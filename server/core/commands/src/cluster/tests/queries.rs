@@ -291,7 +291,7 @@ fn the_topology_is_available_as_json() {
         )
     };
     let expected = format!(
-        r#"{{"cluster":"{}","epoch":12,"me":"{}","leader":null,"replicas_wanted":1,"nodes":[{}],"shards":[{},{}],"moves":[{{"from":1,"to":2,"slots":[[1,2],[7,7]]}}],"manual_slots":0,"voters":[],"unserved_shards":[2],"refused":[]}}"#,
+        r#"{{"cluster":"{}","epoch":12,"me":"{}","leader":null,"replicas_wanted":1,"nodes":[{}],"shards":[{},{}],"moves":[{{"from":1,"to":2,"slots":[[1,2],[7,7]]}}],"manual_slots":0,"voters":[],"other_version":[],"unserved_shards":[2],"refused":[]}}"#,
         id(9),
         id(1),
         nodes.join(","),
@@ -309,7 +309,8 @@ fn the_state_counts_the_slots_of_primaries_that_cannot_have_a_lease() {
         let reply = client.run("CLUSTER INFO");
         lines.iter().for_each(|line| assert!(reply.lines().any(|found| found == *line), "{line} is not in {reply}"));
     };
-    let status = |leadership| ControlStatus { leadership, voters: [id(1), id(4), id(5)].into() };
+    let status =
+        |leadership| ControlStatus { leadership, voters: [id(1), id(4), id(5)].into(), ..ControlStatus::default() };
     let [well, failed] =
         [Health::Online, Health::Failed].map(|health| PeerStatus { health, offset: 1, last_seen_ms: 1 });
     client.node.cluster.set_peers([(id(3), well), (id(4), failed)].into());
