@@ -3,6 +3,7 @@
 use crate::*;
 use larder_base::number::parse_i64;
 use larder_engine::Engine;
+use larder_engine::cluster::{Availability, ServingState};
 use larder_engine::feature::NodeEvent;
 use larder_engine::replication::{FailoverOptions, Inflow, ReadMisses, ReplicaHandshake, SyncRequest, role};
 use larder_engine::session::SessionKind;
@@ -190,6 +191,12 @@ fn start_sync(cx: &mut Ctx<'_>, ask: SyncRequest) -> Outcome {
     {
         return Err(ErrorReply::text(NOT_PRIMARY));
     }
+    let is_backup = cx.session.link.handshake.as_ref().is_some_and(|peer| peer.is_larder && peer.wants_snapshot_only);
+    if is_backup && !is_serving(cx.engine) {
+        return Err(ErrorReply::text(
+            "CLUSTERDOWN This node does not serve its slots, so another one may have newer data; see larder cluster status",
+        ));
+    }
     if let SyncRequest::Partial { id, requests_takeover: true, .. } = &ask {
         if cx.engine.cluster.is_on() {
             return Err(ErrorReply::text("ERR FAILOVER not allowed in cluster mode."));
@@ -209,6 +216,11 @@ fn start_sync(cx: &mut Ctx<'_>, ask: SyncRequest) -> Outcome {
     }
     cx.session.link.sync_request = Some(Box::new(ask));
     Ok(Done::AttachReplica)
+}
+
+fn is_serving(engine: &Engine) -> bool {
+    let cluster = &engine.cluster;
+    !cluster.is_on() || Availability::of(cluster, &cluster.view()).own_state() == ServingState::Serving
 }
 
 const REPLCONF: Command = Command {

@@ -44,10 +44,6 @@ pub fn backup(nodes: &mut Nodes, to: Location, progress: &mut dyn FnMut(Progress
     let (mut missing, mut advanced) = (vec![true; SLOTS.into()], Instant::now());
     while let Some(slot) = missing.iter().position(|is_missing| *is_missing) {
         let address = nodes.slot_map()?.owner(slot)?.to_owned();
-        if !is_serving(nodes, &address)? {
-            wait_for_slot(slot, advanced)?;
-            continue;
-        }
         let before = nodes.slot_map_of(&address)?;
         let snapshot = request_snapshot(nodes.endpoint.connect_to(&address)?)?;
         let after = nodes.slot_map_of(&address)?;
@@ -56,31 +52,14 @@ pub fn backup(nodes: &mut Nodes, to: Location, progress: &mut dyn FnMut(Progress
         if slots.contains(&true) {
             backup.copy(snapshot, &slots)?;
             advanced = Instant::now();
+        } else if advanced.elapsed() < RETRY_MAX {
+            std::thread::sleep(RETRY_PAUSE);
         } else {
-            wait_for_slot(slot, advanced)?;
+            return Err(NodeError::SlotNotServed(slot).into());
         }
     }
     let guards = backup.guards.count();
     Ok(Summary { bytes: backup.writer.finish()?, guards, libraries: backup.libraries.len(), ..backup.summary })
-}
-
-/// Pauses before a slot is tried again. Fails if the backup has not advanced for too long.
-fn wait_for_slot(slot: usize, advanced: Instant) -> Result<(), NodeError> {
-    if advanced.elapsed() >= RETRY_MAX {
-        return Err(NodeError::SlotNotServed(slot));
-    }
-    std::thread::sleep(RETRY_PAUSE);
-    Ok(())
-}
-
-/// Whether a primary is sure that it still is one. Otherwise a successor may have newer data.
-fn is_serving(nodes: &mut Nodes, address: &str) -> Result<bool, NodeError> {
-    match nodes.at(address)?.info(&["CLUSTER", "INFO"]) {
-        Ok(info) => Ok(info.get("cluster_my_state").is_none_or(|state| state == "ok")),
-        // The node is in no cluster, or does not tell this user.
-        Err(NodeError::Refused { .. }) => Ok(true),
-        Err(error) => Err(error),
-    }
 }
 
 fn rules(nodes: &mut Nodes) -> Result<Vec<Item>, NodeError> {

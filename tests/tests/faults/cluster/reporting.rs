@@ -45,8 +45,8 @@ fn a_node_that_does_not_vote_reports_the_loss_of_its_leader_and_primary() {
 }
 
 #[test]
-#[ignore = "the backup waits for 30 s; tests/long runs it"]
 fn a_primary_that_may_have_been_replaced_gives_no_backup() {
+    let _permit = side_by_side();
     let mut cluster = Cluster::start(3, &[("--cluster-replicas", "2")]);
     let primary = cluster.primary_of("key");
     assert!(run(&cluster, primary, "backup backup.rdb").status.success());
@@ -56,7 +56,7 @@ fn a_primary_that_may_have_been_replaced_gives_no_backup() {
     let has_no_lease = |cluster: &Cluster| cluster.client(primary).text("CLUSTER INFO").contains("no_majority");
     cluster.wait_until("its lease has ended", has_no_lease);
     let output = run(&cluster, primary, "backup backup.rdb");
-    assert!(!output.status.success() && output.stderr.contains("no node serves slot 0"), "{}", output.stderr);
+    assert!(!output.status.success() && output.stderr.contains("does not serve its slots"), "{}", output.stderr);
 }
 
 #[test]
