@@ -299,6 +299,8 @@ impl SettingKind {
 pub enum SettingValueError {
     #[error("wrong number of arguments")]
     ArgumentCount,
+    #[error("the user's name has the invisible character U+{:04X}; remove it", u32::from(*.0))]
+    UserName(char),
     #[error("argument must be 'yes' or 'no'")]
     Switch,
     #[error("argument couldn't be parsed into an integer")]
@@ -504,8 +506,16 @@ fn a_rule(words: &[&str]) -> Result<SettingValue, SettingValueError> {
 fn a_user(words: &[&str]) -> Result<SettingValue, SettingValueError> {
     match words {
         [] | [""] => Ok(SettingValue::Users(Vec::new())),
+        [name, ..] if let Some(letter) = hidden_in_name(name) => Err(SettingValueError::UserName(letter)),
         words => Ok(SettingValue::Users(UserLine::parse(words).into_iter().collect())),
     }
+}
+
+/// A character that makes a name only look like another one, such as `default`, which would then stay open.
+fn hidden_in_name(name: &str) -> Option<char> {
+    let is_joiner = |letter: &char| matches!(letter, '\u{200c}' | '\u{200d}');
+    let mut ends = name.chars().take(1).chain(name.chars().next_back());
+    name.chars().find(|letter| super::quoting::is_invisible(*letter)).or_else(|| ends.find(is_joiner))
 }
 
 fn events(word: &str) -> Result<SettingValue, SettingValueError> {
@@ -591,6 +601,16 @@ mod tests {
         for mode in ["", "+7", "8", "1777", "rwx"] {
             assert_eq!(refused(SettingKind::FileMode, mode), "argument couldn't be parsed as an octal number");
         }
+    }
+
+    #[test]
+    fn a_name_that_only_looks_like_a_user_is_refused() {
+        for (name, letter) in
+            [("default\u{a0}", '\u{a0}'), ("default\u{a0}on", '\u{a0}'), ("\u{200d}default", '\u{200d}')]
+        {
+            assert_eq!(a_user(&[name, ">hush"]), Err(SettingValueError::UserName(letter)));
+        }
+        assert!(a_user(&["می\u{200c}شود", "on"]).is_ok());
     }
 
     #[test]

@@ -26,7 +26,7 @@ pub fn split(line: &str) -> Result<Vec<String>, SplitError> {
 
 /// Whether an editor shows a character as a space, or not at all, although it is part of an argument. The joiners U+200C and
 /// U+200D are not counted, since ordinary words have them.
-fn is_invisible(letter: char) -> bool {
+pub fn is_invisible(letter: char) -> bool {
     let has_no_width = matches!(letter, '\u{ad}' | '\u{200b}' | '\u{2060}' | '\u{feff}');
     !matches!(letter, ' ' | '\t' | '\r' | '\n') && (letter.is_whitespace() || is_unprintable(letter) || has_no_width)
 }
