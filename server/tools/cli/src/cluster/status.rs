@@ -152,7 +152,8 @@ impl StatusReport {
     /// The primaries whose slots are not served.
     fn down(&self) -> impl Iterator<Item = &NodeStatus> {
         let primaries = self.nodes.iter().filter(|node| !node.slots.is_empty());
-        primaries.filter(|node| !node.is_up || self.details.not_serving.contains(&node.id))
+        let TopologyDetails { not_serving, other_version, .. } = &self.details;
+        primaries.filter(|node| !node.is_up || not_serving.contains(&node.id) || other_version.contains(&node.id))
     }
 
     fn voters(&self) -> impl Iterator<Item = &NodeStatus> {
@@ -305,8 +306,7 @@ mod tests {
     #[test]
     fn a_node_of_another_version_is_named_and_not_given_up() {
         for (leader, a) in [(Some("c"), Serving), (None, Silent)] {
-            let mut report = report(leader, a, Silent);
-            report.nodes[1].is_up = false;
+            let mut report = report(leader, a, Serving);
             report.details.other_version.insert("b".to_owned());
             assert_eq!(report.outage(), Some(Outage::MixedVersions));
             let text = report.text("c");
