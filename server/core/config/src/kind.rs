@@ -506,16 +506,12 @@ fn a_rule(words: &[&str]) -> Result<SettingValue, SettingValueError> {
 fn a_user(words: &[&str]) -> Result<SettingValue, SettingValueError> {
     match words {
         [] | [""] => Ok(SettingValue::Users(Vec::new())),
-        [name, ..] if let Some(letter) = hidden_in_name(name) => Err(SettingValueError::UserName(letter)),
+        // A name that only looks like `default` would leave that user open.
+        [name, ..] if let Some(letter) = super::quoting::first_invisible(name) => {
+            Err(SettingValueError::UserName(letter))
+        }
         words => Ok(SettingValue::Users(UserLine::parse(words).into_iter().collect())),
     }
-}
-
-/// A character that makes a name only look like another one, such as `default`, which would then stay open.
-fn hidden_in_name(name: &str) -> Option<char> {
-    let is_joiner = |letter: &char| matches!(letter, '\u{200c}' | '\u{200d}');
-    let mut ends = name.chars().take(1).chain(name.chars().next_back());
-    name.chars().find(|letter| super::quoting::is_invisible(*letter)).or_else(|| ends.find(is_joiner))
 }
 
 fn events(word: &str) -> Result<SettingValue, SettingValueError> {
@@ -605,9 +601,12 @@ mod tests {
 
     #[test]
     fn a_name_that_only_looks_like_a_user_is_refused() {
-        for (name, letter) in
-            [("default\u{a0}", '\u{a0}'), ("default\u{a0}on", '\u{a0}'), ("\u{200d}default", '\u{200d}')]
-        {
+        for (name, letter) in [
+            ("default\u{a0}", '\u{a0}'),
+            ("default\u{a0}on", '\u{a0}'),
+            ("def\u{200d}ault", '\u{200d}'),
+            ("default\u{3164}", '\u{3164}'),
+        ] {
             assert_eq!(a_user(&[name, ">hush"]), Err(SettingValueError::UserName(letter)));
         }
         assert!(a_user(&["می\u{200c}شود", "on"]).is_ok());

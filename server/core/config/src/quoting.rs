@@ -24,24 +24,43 @@ pub fn split(line: &str) -> Result<Vec<String>, SplitError> {
     args.iter().map(|arg| String::from_utf8(arg.to_vec()).map_err(|_| SplitError::NotText)).collect()
 }
 
-/// Whether an editor shows a character as a space, or not at all, although it is part of an argument. The joiners U+200C and
-/// U+200D are not counted, since ordinary words have them.
-pub fn is_invisible(letter: char) -> bool {
-    let has_no_width = matches!(letter, '\u{ad}' | '\u{200b}' | '\u{2060}' | '\u{feff}');
-    !matches!(letter, ' ' | '\t' | '\r' | '\n') && (letter.is_whitespace() || is_unprintable(letter) || has_no_width)
+/// The first character that an editor shows as a space, or not at all, although it is part of an argument.
+///
+/// Joiners, fillers and variation selectors count only at the start and after ASCII, since other scripts and emoji need them.
+pub fn first_invisible(text: &str) -> Option<char> {
+    let mut previous = ' ';
+    for letter in text.chars() {
+        let is_blank = letter.is_whitespace()
+            || is_unprintable(letter)
+            || matches!(letter, '\u{ad}' | '\u{200b}' | '\u{2060}' | '\u{feff}');
+        let is_separator = matches!(letter, ' ' | '\t' | '\r' | '\n');
+        if is_blank && !is_separator || previous.is_ascii() && is_ignorable(letter) {
+            return Some(letter);
+        }
+        previous = letter;
+    }
+    None
+}
+
+/// The joiners, fillers, selectors and tags among Unicode's `Default_Ignorable_Code_Point`.
+fn is_ignorable(letter: char) -> bool {
+    matches!(
+        u32::from(letter),
+        0x34f | 0x115f..=0x1160 | 0x17b4..=0x17b5 | 0x180b..=0x180f | 0x200c..=0x200d | 0x2061..=0x206f | 0x3164 | 0xfe00..=0xfe0f | 0xffa0 | 0xe0000..=0xe0fff
+    )
 }
 
 /// An invisible character before the first quote of a line, or after its last one.
 fn unquoted_invisible(line: &str) -> Option<char> {
     let mut parts = line.split(['"', '\'']);
     let ends = [parts.next(), parts.next_back()];
-    ends.into_iter().flatten().flat_map(str::chars).find(|letter| is_invisible(*letter))
+    ends.into_iter().flatten().find_map(first_invisible)
 }
 
 /// Quotes an argument if needed, so that [`split`] returns it unchanged.
 pub fn quote(word: &str) -> String {
     let plain = |byte: u8| byte.is_ascii_graphic() && !matches!(byte, b'"' | b'\'' | b'\\' | b'#') || byte >= 0x80;
-    if !word.is_empty() && word.bytes().all(plain) && !word.contains(is_invisible) {
+    if !word.is_empty() && word.bytes().all(plain) && first_invisible(word).is_none() {
         return word.to_owned();
     }
     let mut quoted = String::from("\"");
@@ -95,7 +114,7 @@ mod tests {
 
     #[test]
     fn invisible_characters_need_quotes() {
-        for word in ["a\u{200b}", "\u{a0}a", "a\u{202e}b"] {
+        for word in ["a\u{200b}", "\u{a0}a", "a\u{202e}b", "a\u{200d}b", "a\u{fe0f}"] {
             assert!(matches!(split(word), Err(SplitError::Invisible(_))), "{word:?}");
             assert_eq!(words(&quote(word)), [word]);
         }

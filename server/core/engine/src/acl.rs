@@ -109,10 +109,9 @@ pub enum UserError {
 }
 
 impl UserError {
-    /// The rule for error texts. Passwords are hidden.
+    /// The rule for error texts. Passwords are hidden, also if a space before them is missing.
     fn shown(rule: &[u8]) -> String {
-        let is_mark = |at: &usize| matches!(rule[..=*at], [b'>' | b'<'] | [.., b' ' | b'(', b'>' | b'<']);
-        match (0..rule.len()).find(is_mark) {
+        match rule.iter().position(|byte| matches!(byte, b'>' | b'<')) {
             Some(at) => format!("{}(redacted)", String::from_utf8_lossy(&rule[..=at])),
             None => String::from_utf8_lossy(rule).into_owned(),
         }
@@ -301,5 +300,18 @@ impl Users {
         let mut user = User::unrestricted(&self.commands);
         user.set_password(password.as_bytes());
         user
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_shows_no_password() {
+        for rule in [">hush", "(on <hush", "on>hush", "\u{a0}>hush"] {
+            let text = UserError::OpenSelector(rule.into()).to_string();
+            assert!(text.contains("(redacted)") && !text.contains("hush"), "{text}");
+        }
     }
 }
