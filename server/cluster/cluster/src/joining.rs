@@ -5,7 +5,7 @@
 //! The nodes that found a cluster together share a list of themselves (`cluster-nodes`). Only the first node of the
 //! list founds the cluster, and all others join. Nodes with emptied folders cannot tell that they had a cluster, so the first
 //! node asks all others. It founds one once each has said that it has none. If most have said so and the rest do not run, it
-//! first gives those [`ABSENT_FOUNDERS_WAIT`] to start.
+//! first gives those `ABSENT_FOUNDERS_WAIT` to start.
 
 use super::bus::ChangeOutcome;
 use super::id::Id;
