@@ -27,7 +27,7 @@ use larder_base::memory;
 use larder_config::{Config, Invocation, NamedVariants, NodeConfig};
 use larder_engine::Engine;
 use larder_engine::cache::RULES_FILE;
-use larder_operations::{departure, saving};
+use larder_engine::life::{SavePolicy, StopRequest};
 use larder_process::signals::Signals;
 use log::LogWriter;
 use pid_file::PidFile;
@@ -37,9 +37,7 @@ use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
 use std::path::Path;
 use std::process::ExitCode;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, mpsc};
+use std::sync::mpsc;
 use std::time::Duration;
 use subcommands::SUBCOMMANDS;
 
@@ -265,29 +263,22 @@ fn handle_signals(
     service_manager: ServiceManager,
 ) -> Result<(), LaunchError> {
     let engine = node.engine().clone();
-    let is_leaving = Arc::new(AtomicBool::new(false));
+    engine.life.set_observer(Box::new(move |is_stopping| {
+        if is_stopping { service_manager.notify_stopping() } else { service_manager.notify_ready() }
+    }));
     let mut waiting = move || -> io::Result<()> {
+        // How many stops had been cancelled at the last signal.
+        let mut signalled_at = None;
         loop {
             let signal = signals.wait()?;
-            if is_leaving.swap(true, Relaxed) {
-                if signal != "SIGTERM" {
-                    tracing::warn!("{signal} received again: exiting immediately, without finishing the shutdown");
-                    log.flush_last_lines();
-                    std::process::exit(1);
-                }
-                continue;
+            if signalled_at != Some(engine.life.lock().cancellations) {
+                tracing::info!("{signal} received: finishing the requests in progress, then stopping");
+                signalled_at = Some(engine.life.ensure_stop(stop_request(&engine, signal)));
+            } else if signal != "SIGTERM" {
+                tracing::warn!("{signal} received again: exiting immediately, without finishing the shutdown");
+                log.flush_last_lines();
+                std::process::exit(1);
             }
-            // Saving takes time, and the next signal may abort it. So this runs on another thread.
-            let (engine, is_leaving) = (engine.clone(), is_leaving.clone());
-            let shut_down = move || {
-                service_manager.notify_stopping();
-                let stops = shut_down(&engine, signal);
-                if !stops {
-                    service_manager.notify_ready();
-                }
-                is_leaving.store(stops, Relaxed);
-            };
-            std::thread::Builder::new().name("larder-leave".into()).spawn(shut_down)?;
         }
     };
     std::thread::Builder::new()
@@ -301,32 +292,18 @@ fn handle_signals(
     Ok(())
 }
 
-/// Shuts the node down as configured for the signal. Returns whether the node stops. As in Redis, it keeps
-/// running if the data has to be saved and cannot be.
-fn shut_down(engine: &Engine, signal: &str) -> bool {
-    tracing::info!("{signal} received: finishing the requests in progress, then stopping");
+/// The stop that is configured for a signal.
+fn stop_request(engine: &Engine, signal: &str) -> StopRequest {
     let config = engine.settings.config();
     let words = if signal == "SIGTERM" { config.shutdown_on_sigterm } else { config.shutdown_on_sigint };
-    let saves = saving::saves_on(engine, &words);
-    let is_forced = words.contains(&"force");
-    let is_unsaved =
-        saves && !engine.loading.is_on() && !is_forced && matches!(saving::save_before_shutdown(engine), Ok(Err(_)));
-    if is_unsaved && !engine.saves.file_locks.is_read_only() {
-        tracing::error!("the data could not be saved, so the node keeps running; SHUTDOWN NOSAVE stops it");
-        return false;
-    }
-    if is_unsaved {
-        tracing::warn!("the data is not saved, because the data directory has been read-only since the start");
-    }
-    if engine.replication.has_aof_failed() && !is_forced && !words.contains(&"nosave") {
-        tracing::error!(
-            "the append-only file lacks the last writes, so the node keeps running; SHUTDOWN NOSAVE stops it"
-        );
-        return false;
-    }
-    departure::leave_cluster(engine);
-    engine.stop_with_save(saves && !is_unsaved);
-    true
+    let save = if words.contains(&"save") {
+        SavePolicy::Always
+    } else if words.contains(&"nosave") {
+        SavePolicy::Never
+    } else {
+        SavePolicy::Configured
+    };
+    StopRequest { save, is_urgent: words.contains(&"now"), is_forced: words.contains(&"force") }
 }
 
 #[cfg(test)]

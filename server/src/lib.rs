@@ -7,6 +7,8 @@ pub mod launch;
 mod monitoring;
 mod net;
 mod node;
+#[cfg(all(test, not(miri)))]
+mod tests;
 
 #[doc(inline)]
 pub use larder_config::{ConfigErrors, NodeConfig};

@@ -27,7 +27,7 @@ use larder_engine::{Engine, EngineParts, warm};
 use larder_observe::process;
 use larder_operations::users;
 use larder_operations::warm::marks;
-use larder_operations::{aof, roles, rules, saving, settings, writes};
+use larder_operations::{aof, life, roles, rules, saving, settings, writes};
 use larder_pipeline::preload;
 use larder_store::hash::KeyHasher;
 use larder_store::{Eviction, Store};
@@ -208,7 +208,7 @@ impl Node {
             None | Some(Ok(Ok(()))) => {
                 let log = aof::complete_file(&self.engine);
                 let logged = aof::end(&self.engine);
-                let saved = saving::save_last(&self.engine);
+                let saved = saving::save_last(&self.engine, life::writes_snapshot(&self.engine));
                 if let (Some(log), Ok(())) = (&log, &logged) {
                     aof::date_like_snapshot(&self.engine, log);
                 }
@@ -217,7 +217,7 @@ impl Node {
                 if logged.is_ok()
                     && let Some(newest) = restore::complete_file(&self.engine)
                 {
-                    larder_operations::last_stop::record(&self.engine, &newest);
+                    larder_operations::last_stop::record(&self.engine, &newest, roles::position(&self.engine).epoch);
                 }
                 self.engine.announce(NodeEvent::Stopped);
                 logged.map_err(StopError::Aof).and(saved.map_err(StopError::Save))

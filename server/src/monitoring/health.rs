@@ -94,7 +94,7 @@ pub fn live_problems(engine: &Engine) -> Vec<HealthProblem> {
 /// Why the node should get no traffic at the moment.
 pub fn ready_problems(engine: &Engine) -> Vec<HealthProblem> {
     let mut problems = live_problems(engine);
-    if engine.is_stopping() || engine.cluster.is_leaving() {
+    if engine.is_stopping() || engine.life.lock().request.is_some() {
         problems.push(HealthProblem::Stopping);
     }
     if engine.loading.is_on() {

@@ -3,7 +3,6 @@
 //! It owns the sockets and the clock of the [control plane](larder_cluster::control_plane). It sends messages,
 //! writes the log and installs topologies as the control plane asks.
 
-mod abandonment;
 mod admission;
 mod inheritance;
 mod joining;
@@ -28,9 +27,8 @@ use larder_cluster::joining::{FounderState, JoinAttempt};
 use larder_cluster::orchestrator::OrchestratorSettings;
 use larder_cluster::topology::{ChangeError, NodeFacts, Topology};
 use larder_engine::Engine;
-use larder_engine::cluster::{ClusterRequest, ClusterRequestError, ClusterView};
-use larder_operations::shard_role::{HandoverStep, ShardRole};
-use larder_operations::{notifications, roles, topology};
+use larder_engine::cluster::{ClusterRequest, ClusterRequestError};
+use larder_operations::member::Member;
 use leases::LeaseKeeper;
 use link::{DialTarget, LinkCloseReason, LinkDirection, LinkEvent};
 use meeting::OperatorRequests;
@@ -62,9 +60,6 @@ const QUEUED_MESSAGES_MAX: usize = 64;
 
 /// Minimum time between two identical warnings.
 const WARN_INTERVAL: Duration = Duration::from_secs(60);
-
-/// Ticks between two reviews of the replicas.
-const REVIEW_TICKS: u64 = 2;
 
 /// Ticks between two updates of the health that commands show.
 const HEALTH_TICKS: u64 = 10;
@@ -212,11 +207,7 @@ struct Bus {
     has_reported_users: bool,
     /// This node's ports at the last tick.
     announced_ports: Option<AnnouncedPorts>,
-    shard_role: ShardRole,
-    /// When the promises of all other nodes count again, as far as the topology has shown their restarts.
-    others_rested_at: Duration,
-    /// The earliest time at which this stopping node leaves its shard to others. Later restarts do not move it.
-    may_leave_at: Option<Duration>,
+    member: Member,
     ticks: u64,
     keeper: Arc<LeaseKeeper>,
     links: BTreeMap<u64, BusLink>,
@@ -287,9 +278,7 @@ impl Bus {
             data_node_profile: None,
             has_reported_users: false,
             announced_ports: None,
-            shard_role: ShardRole::new(options.keeps_data),
-            others_rested_at: Duration::ZERO,
-            may_leave_at: None,
+            member: Member::new(options.keeps_data),
             ticks: 0,
             keeper,
             links: BTreeMap::new(),
@@ -523,41 +512,11 @@ impl Bus {
             MembershipState::Joining(_) => self.try_to_join(now)?,
             MembershipState::Joined(control) => {
                 control.set_node_timeout(leases::node_timeout(&self.engine));
-                // The epoch is final once loading has ended, so it is read second.
-                let offset = roles::held_offset(&self.engine);
-                control.set_stream_epoch(roles::stream_epoch(&self.engine));
-                control.tick(now, offset, self.keeper.primary_contact());
-                if self.ticks.is_multiple_of(REVIEW_TICKS) {
-                    let view = self.engine.cluster.view();
-                    notifications::announce_slot_moves(&self.engine, &view);
-                    let changes = self.shard_role.review_replicas(&self.engine, &view);
-                    let changes = changes.into_iter().chain(self.engine.cluster.renouncement(&view));
-                    for change in changes.chain(self.engine.cluster.withdrawal(&view)) {
-                        control.submit(now, 0, ControlRequest::Change(change));
-                    }
-                    // A node that is about to stop hands over its shard without being asked.
-                    let successor = if self.engine.cluster.departure().is_some_and(|impact| !impact.is_last_copy) {
-                        self.shard_role.next_primary(&self.engine, &view)
-                    } else {
-                        None
-                    };
-                    let successor = successor.or(control.hand_over_to());
-                    if self.engine.cluster.is_leaving() {
-                        let is_linked = |id| self.links_by_node.contains_key(&id);
-                        self.engine.cluster.set_departure_expected(knows_leader || control.can_elect(is_linked));
-                        let may_leave_at = *self.may_leave_at.get_or_insert(self.others_rested_at);
-                        if let Some(departure) = control.prepare_stop(now)
-                            && (departure.is_last_copy || now >= may_leave_at)
-                        {
-                            self.engine.cluster.set_departure(departure);
-                        }
-                    }
-                    if let Some(HandoverStep { epoch, change }) =
-                        self.shard_role.hand_over(&self.engine, &view, successor)
-                    {
-                        self.keeper.update(|leases, _| leases.relinquish(epoch));
-                        control.submit(now, 0, ControlRequest::Change(change));
-                    }
+                let keeper = &self.keeper;
+                if let Some(epoch) =
+                    self.member.tick(&self.engine, control, keeper.primary_contact(), || keeper.quiet_shards())
+                {
+                    keeper.update(|leases, _| leases.relinquish(epoch));
                 }
                 if !knows_leader {
                     // All other nodes may have restarted under new addresses.
@@ -568,25 +527,15 @@ impl Bus {
                 }
                 self.watch_for_leader(now, knows_leader);
                 self.continue_recovery(now);
-                self.tick_abandonment(now);
                 self.tick_admission(now);
                 self.serve_operator(now)?;
                 if self.ticks.is_multiple_of(HEALTH_TICKS) {
                     self.publish_health(now);
-                    self.claim_shard(now);
                 }
             }
         }
         self.exchange_ports();
         Ok(())
-    }
-
-    fn claim_shard(&mut self, now: Duration) {
-        if let MembershipState::Joined(control) = &mut self.membership
-            && let Some(change) = self.shard_role.claim_shard(&self.engine, &self.engine.cluster.view())
-        {
-            control.submit(now, 0, ControlRequest::Change(change));
-        }
     }
 
     /// Runs the control plane on the events so far, and carries out its output.
@@ -607,9 +556,6 @@ impl Bus {
             self.keeper.update(|leases, now| leases.set_view(now, view));
         }
         if let Some(topology) = topology {
-            if topology.has_restart_since(&self.engine.cluster.view().topology, self.identity.node) {
-                self.others_rested_at = self.now() + larder_cluster::shard_lease::rest_time();
-            }
             self.install(topology);
         }
         self.apply_output(out);
@@ -661,32 +607,28 @@ impl Bus {
     }
 
     fn complete_request(&self, ticket: u64, outcome: ChangeOutcome) {
-        let result = match outcome {
-            ChangeOutcome::Applied(index) => Ok(index),
-            ChangeOutcome::Joined { .. } => Ok(0),
-            ChangeOutcome::Refused(why) => Err(ClusterRequestError::Refused(why)),
-            ChangeOutcome::NotLeader(_) => Err(ClusterRequestError::NoLeader),
-            ChangeOutcome::Unknown => Err(ClusterRequestError::Unknown),
-        };
-        self.engine.cluster.complete_request(ticket, result);
+        self.engine.cluster.complete_request(ticket, request_result(outcome));
     }
 
     fn install(&mut self, topology: Topology) {
-        let (engine, shard_role) = (&self.engine, &mut self.shard_role);
-        let prepared = engine.cluster.prepare_view(topology);
-        let view: Arc<ClusterView> = engine.barrier.run_exclusive(|| {
-            topology::install(engine, prepared);
-            let view = engine.cluster.view();
-            shard_role.apply(engine, &view);
-            engine.announce(larder_engine::feature::NodeEvent::RoleSettled);
-            view
-        });
+        let view = self.member.install(&self.engine, topology);
         self.end_wait_for_users(&view);
         let known = &view.topology;
         self.dials.retain(|target, _| match target {
             DialTarget::Node(id) => known.node(*id).is_some(),
             DialTarget::Seed(_) | DialTarget::Meeting(_) => true,
         });
+    }
+}
+
+/// The result of a command's request with this outcome.
+pub fn request_result(outcome: ChangeOutcome) -> Result<u64, ClusterRequestError> {
+    match outcome {
+        ChangeOutcome::Applied(index) => Ok(index),
+        ChangeOutcome::Joined { .. } => Ok(0),
+        ChangeOutcome::Refused(why) => Err(ClusterRequestError::Refused(why)),
+        ChangeOutcome::NotLeader(_) => Err(ClusterRequestError::NoLeader),
+        ChangeOutcome::Unknown => Err(ClusterRequestError::Unknown),
     }
 }
 

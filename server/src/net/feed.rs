@@ -15,8 +15,8 @@ use larder_engine::replication::{
     AttachedReplica, ReplicaDropped, ReplicaHandshake, ReplicaInfo, ReplicaPhase, SyncRequest,
 };
 use larder_observe::spans;
-use larder_operations::failover;
 use larder_operations::snapshot::{self, SnapshotContent};
+use larder_operations::{failover, life};
 use larder_pipeline::maintenance;
 use larder_replication::buffer::WRITE_BYTES;
 use larder_request::error_reply::ErrorReply;
@@ -59,8 +59,7 @@ const SNAPSHOT_KEEPALIVE_EVERY: Duration = Duration::from_secs(1);
 /// How often to ask a full socket whether its replica takes anything. The system only wakes a writer after megabytes.
 const QUEUE_CHECK_EVERY: Duration = Duration::from_millis(10);
 
-/// How long a stopping node waits for replicas to take the rest of the stream, if less of `shutdown-timeout` is left,
-/// or after `SHUTDOWN NOW`.
+/// How long a stopping node waits for replicas to take the rest of the stream, if less of `shutdown-timeout` is left.
 const FINAL_SEND_MIN: Duration = Duration::from_secs(2);
 
 /// Serves replicas until the node stops and no more can connect. `stream_grown` changes when there is more to
@@ -85,15 +84,11 @@ pub fn run(
             }
         }
         let end_of_writes = engine.replication.offset();
-        if engine.replication.end_stream() {
-            // With an earlier offset in its last snapshot, this node would lose the next election to a replica.
-            engine.saves.has_new_records.store(true, Relaxed);
-        }
+        life::end_stream(&engine);
         state.end_of_writes.set(Some(end_of_writes));
         // All workers have stopped, so the stream is complete. Connected replicas get the rest of it.
         engine.replication.wake_feed();
-        let is_urgent = engine.saves.is_shutdown_urgent.load(Relaxed);
-        let limit = if is_urgent { FINAL_SEND_MIN } else { engine.stop_time_left().max(FINAL_SEND_MIN) };
+        let limit = engine.stop_time_left().max(FINAL_SEND_MIN);
         if tokio::time::timeout(limit, async { while serving.join_next().await.is_some() {} }).await.is_err() {
             for replica in engine.clients.all().iter().filter(|client| client.is_replica.load(Relaxed)) {
                 replica.kill();

@@ -161,7 +161,8 @@ async fn follow(engine: &Arc<Engine>, mut upstream_changed: watch::Receiver<u64>
         }
         let failover_timeout = failover::step(engine);
         let goal = engine.replication.goal();
-        let Some((host, port)) = goal.upstream.clone().filter(|_| !engine.loading.is_on()) else {
+        let Some((host, port)) = goal.upstream.clone().filter(|_| !engine.loading.is_on() && !engine.life.is_sealed())
+        else {
             // The snapshot that is being loaded says where to continue in the stream.
             let delay = if goal.upstream.is_some() { Duration::from_millis(20) } else { failover_timeout };
             tokio::select! {
@@ -216,7 +217,7 @@ async fn settings_changed(engine: &Engine) {
 
 /// Returns when the node gets another upstream, or stops.
 async fn changed(engine: &Engine, upstream_changed: &mut watch::Receiver<u64>, generation: u64) {
-    while !engine.is_stopping() && engine.replication.goal().generation == generation {
+    while !engine.is_stopping() && !engine.life.is_sealed() && engine.replication.goal().generation == generation {
         if upstream_changed.changed().await.is_err() {
             return;
         }
@@ -294,7 +295,7 @@ async fn run_link(
 }
 
 /// What this node tells its primary.
-fn handshake_options(engine: &Engine, goal: &ReplicationGoal) -> HandshakeOptions {
+pub fn handshake_options(engine: &Engine, goal: &ReplicationGoal) -> HandshakeOptions {
     let config = engine.settings.config();
     let announced_port = config.replica_announce_port;
     HandshakeOptions {
@@ -467,7 +468,7 @@ impl PrimaryLink<'_> {
     }
 
     /// Applies the stream, and acknowledges offsets to the primary.
-    async fn run_stream(&mut self, mut applier: StreamApplier<'_>, rest: Vec<u8>) -> Result<(), FollowError> {
+    async fn run_stream(&mut self, mut applier: StreamApplier, rest: Vec<u8>) -> Result<(), FollowError> {
         let misses = &self.engine.replication.read_misses;
         // Those from before this link are too old to report.
         misses.take();
@@ -569,8 +570,8 @@ impl PrimaryLink<'_> {
 }
 
 /// Applies the commands of a replication stream, and relays them to the node's own replicas.
-pub struct StreamApplier<'a> {
-    engine: &'a Arc<Engine>,
+pub struct StreamApplier {
+    engine: Arc<Engine>,
     generation: u64,
     connection: Connection,
     scratch: WorkerScratch,
@@ -582,14 +583,14 @@ pub struct StreamApplier<'a> {
     skips_empty_lines: bool,
 }
 
-impl<'a> StreamApplier<'a> {
+impl StreamApplier {
     /// Applies the stream of the upstream with this generation. `db` is the selected database.
     pub fn new(
-        engine: &'a Arc<Engine>,
+        engine: &Arc<Engine>,
         generation: u64,
         db: usize,
         (peer, local): (SocketAddr, SocketAddr),
-    ) -> StreamApplier<'a> {
+    ) -> StreamApplier {
         let thread = engine.follow_thread_index();
         let mut session = Session::internal(engine, SessionKind::Primary, thread, Some((peer, local)));
         session.client.is_primary.store(true, Relaxed);
@@ -597,6 +598,7 @@ impl<'a> StreamApplier<'a> {
         session.select(db);
         let (connection, scratch) = (Connection::new(session), WorkerScratch::default());
         let skips_empty_lines = engine.cluster.is_on();
+        let engine = engine.clone();
         StreamApplier { engine, generation, connection, scratch, pending: Vec::new(), relayed: 0, skips_empty_lines }
     }
 
@@ -606,17 +608,17 @@ impl<'a> StreamApplier<'a> {
     ///
     /// Why the link has to be closed.
     pub fn apply(&mut self, bytes: &[u8]) -> Result<u64, FollowError> {
-        let number = self.engine.follow_thread_index();
-        let mut pass = self.engine.barrier.enter(number);
+        let StreamApplier { engine, generation, connection, scratch, pending, relayed, skips_empty_lines } = self;
+        let engine = &**engine;
+        let mut pass = engine.barrier.enter(engine.follow_thread_index());
         // A change of the upstream needs the barrier. So it has happened before this check, or it waits, or it
         // interrupts a command that leaves the gate.
-        if !self.engine.replication.is_current(self.generation) {
+        if !engine.replication.is_current(*generation) || engine.life.is_sealed() {
             return Err(FollowError::Superseded);
         }
-        if self.connection.session.client.is_killed() {
+        if connection.session.client.is_killed() {
             return Err(FollowError::Killed);
         }
-        let StreamApplier { engine, generation, connection, scratch, pending, relayed, skips_empty_lines } = self;
         pending.extend_from_slice(bytes);
         connection.receive(bytes, engine, scratch, &mut pass);
         let mut offset = Err(Superseded);
@@ -650,7 +652,7 @@ impl<'a> StreamApplier<'a> {
     }
 
     /// Whether the primary has requested an acknowledgement. Resets the request.
-    fn take_ack_request(&mut self) -> bool {
+    pub(crate) fn take_ack_request(&mut self) -> bool {
         std::mem::take(&mut self.connection.session.link.ack_requested)
     }
 
@@ -660,7 +662,7 @@ impl<'a> StreamApplier<'a> {
     }
 }
 
-impl Drop for StreamApplier<'_> {
+impl Drop for StreamApplier {
     fn drop(&mut self) {
         self.engine.clients.remove(self.connection.session.client.id);
     }

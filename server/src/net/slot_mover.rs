@@ -18,6 +18,7 @@
 mod copy_tracker;
 mod deferred_writes;
 mod function_sync;
+pub mod host;
 mod key_copy;
 mod stream_cursor;
 mod target_connection;
@@ -25,23 +26,23 @@ mod target_connection;
 use copy_tracker::{CopyTracker, DbKey, ReplayDecision};
 use deferred_writes::DeferredWrites;
 use function_sync::FunctionSync;
+use host::{MoveHost, SystemHost};
 use key_copy::BatchKind;
 use larder_cluster::bus::ProofPurpose;
 use larder_cluster::id::{Id, ShardId};
 use larder_cluster::topology::TopologyChange;
 use larder_engine::Engine;
-use larder_engine::cluster::{ClusterRequest, ClusterView, SlotState};
+use larder_engine::cluster::{ClusterRequest, ClusterView};
 use larder_engine::feature::RecordPlace;
 use larder_engine::row::Flags;
-use larder_link::Dialer;
 use larder_observe::process;
 use larder_observe::spans;
-use larder_operations::slot_keys;
+use larder_operations::slot_keys::{self, is_foreign};
 use larder_store::hash::SLOTS_PER_STRIPE;
 use larder_wire::slot::{self, SLOTS, Slot};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use stream_cursor::{StreamCommand, StreamCursor};
 use target_connection::{TargetConnection, TargetError};
 use tracing::field::Empty;
@@ -146,50 +147,52 @@ enum MoveError {
 /// Moves have a low priority, except in a hand-over, which has a deadline however busy the node is. That takes two threads,
 /// one after the other, because a thread cannot raise its priority again.
 pub fn run(engine: &Arc<Engine>, after_step: AfterStep<'_>) {
+    let host = &SystemHost { engine, after_step };
     std::thread::scope(|scope| {
         let started = std::thread::Builder::new().name("larder-move-low".to_owned()).spawn_scoped(scope, || {
             process::lower_thread_priority();
-            move_slots_until(engine, after_step, || engine.is_stopping() || engine.cluster.is_leaving());
+            move_slots_until(engine, host, || engine.is_stopping() || engine.cluster.is_leaving());
         });
         if let Err(why) = started {
             tracing::warn!("slots move at normal priority, since no thread could be started: {why}");
         }
     });
-    move_slots_until(engine, after_step, || engine.is_stopping());
+    move_slots_until(engine, host, || engine.is_stopping());
 }
 
-fn move_slots_until(engine: &Arc<Engine>, after_step: AfterStep<'_>, is_over: impl Fn() -> bool) {
+/// Moves slots, and deletes the keys of those that have left, until `is_over`.
+pub fn move_slots_until(engine: &Arc<Engine>, host: &dyn MoveHost, is_over: impl Fn() -> bool) {
     // When the last move to a shard failed, and the delay until the next.
-    let mut failures: BTreeMap<ShardId, (Instant, Duration)> = BTreeMap::new();
+    let mut failures: BTreeMap<ShardId, (Duration, Duration)> = BTreeMap::new();
     let mut leftover_keys = LeftoverKeys::default();
     let mut functions = FunctionSync::default();
     // A flush on either node interrupts a move. With fewer slots at once, it can end before the next one.
     let mut slots_max = usize::from(SLOTS);
     while !is_over() {
-        std::thread::sleep(CHECK_EVERY);
+        host.sleep(CHECK_EVERY);
         let view = engine.cluster.view();
         let has_work =
             functions.is_due(engine, &view) || !view.topology.moves().is_empty() || !leftover_keys.is_done(&view);
         if !view.is_primary || !has_work {
-            engine.cluster.park_until_next_view(&view, IDLE_CHECK_EVERY);
+            host.wait_for_view(&view, IDLE_CHECK_EVERY);
             continue;
         }
-        if !engine.cluster.holds_lease(&view) {
+        if !engine.cluster.holds_lease(&view) || engine.life.is_sealed() {
             continue;
         }
         if !engine.loading.is_on() {
-            functions.run(engine, &view);
+            functions.run(engine, host, &view);
         }
-        leftover_keys.delete(engine, &view);
+        leftover_keys.delete(engine, host, &view);
         if engine.loading.is_preloading() {
             // The slots would leave without their listed keys.
             continue;
         }
         for (target, mut slots) in outgoing_slots(&view) {
-            let is_urgent = engine.cluster.is_leaving() || is_drained(&view);
+            let is_urgent = engine.cluster.is_leaving() || !drained_members(&view).is_empty();
             if failures
                 .get(&target)
-                .is_some_and(|(at, delay)| at.elapsed() < if is_urgent { RETRY_DELAY } else { *delay })
+                .is_some_and(|(at, delay)| engine.cluster.now() - *at < if is_urgent { RETRY_DELAY } else { *delay })
             {
                 continue;
             }
@@ -199,7 +202,7 @@ fn move_slots_until(engine: &Arc<Engine>, after_step: AfterStep<'_>, is_over: im
                 "slot move", larder.shard = %target, larder.slots = count as i64, otel.status_description = Empty
             )
             .entered();
-            let moved = start_move(engine, after_step, &view, target, &slots).and_then(OutgoingMove::finish);
+            let moved = start_move(engine, host, &view, target, &slots).and_then(OutgoingMove::finish);
             spans::record_result(&span, &moved);
             match moved {
                 Ok(keys) => {
@@ -212,23 +215,23 @@ fn move_slots_until(engine: &Arc<Engine>, after_step: AfterStep<'_>, is_over: im
                 }
                 Err(MoveError::Target(why @ TargetError::Full { .. })) => {
                     // The start of a move makes the target delete what it has got of these slots.
-                    let _ = start_move(engine, after_step, &view, target, &slots);
+                    let _ = start_move(engine, host, &view, target, &slots);
                     report_full_target(engine, &view, &why);
-                    failures.insert(target, (Instant::now(), FULL_RETRY_DELAY));
+                    failures.insert(target, (engine.cluster.now(), FULL_RETRY_DELAY));
                 }
                 Err(why) => {
                     tracing::warn!(%target, slots = count, "moving slots to this shard failed, retrying: {why}");
-                    failures.insert(target, (Instant::now(), RETRY_DELAY));
+                    failures.insert(target, (engine.cluster.now(), RETRY_DELAY));
                 }
             }
         }
     }
 }
 
-/// Whether an operator drains all members of this node's shard.
-fn is_drained(view: &ClusterView) -> bool {
-    let is_leaving = |id| view.topology.node(id).is_some_and(|node| node.is_leaving);
-    view.own_shard().is_some_and(|shard| shard.members().all(is_leaving))
+/// The members of this node's shard that an operator drains.
+fn drained_members(view: &ClusterView) -> Vec<Id> {
+    let is_leaving = |id: &Id| view.topology.node(*id).is_some_and(|node| node.is_leaving);
+    view.own_shard().into_iter().flat_map(|shard| shard.members()).filter(is_leaving).collect()
 }
 
 /// Tells operators that slots do not fit, and cancels a drain. The slots that have moved then return, which frees their
@@ -236,30 +239,32 @@ fn is_drained(view: &ClusterView) -> bool {
 fn report_full_target(engine: &Engine, view: &ClusterView, why: &TargetError) {
     let text = format!("slots cannot move: {why}. Raise its maxmemory, let it evict, or add a node");
     engine.cluster.set_move_refusal(text.clone());
-    if !is_drained(view) {
+    if drained_members(view).is_empty() {
         return tracing::warn!("{text}");
     }
     tracing::warn!("the drain is cancelled, since {text}");
-    let cancel = ClusterRequest::Change(TopologyChange::SetLeaving { node: view.me, is_leaving: false });
-    // If it fails, the next refusal repeats it.
-    if let Some(ticket) = engine.cluster.submit_request(cancel) {
-        engine.cluster.forget_request(ticket);
+    for node in drained_members(view) {
+        let cancel = ClusterRequest::Change(TopologyChange::SetLeaving { node, is_leaving: false });
+        // If it fails, the next refusal repeats it.
+        if let Some(ticket) = engine.cluster.submit_request(cancel) {
+            engine.cluster.forget_request(ticket);
+        }
     }
 }
 
 /// Starts a move. Retries for a while if the target does not know about the move yet.
 fn start_move<'a>(
     engine: &'a Arc<Engine>,
-    after_step: AfterStep<'a>,
+    host: &'a dyn MoveHost,
     view: &ClusterView,
     target: ShardId,
     slots: &[Slot],
 ) -> Result<OutgoingMove<'a>, MoveError> {
-    let until = Instant::now() + LEARN_MOVE_MAX;
+    let until = engine.cluster.now() + LEARN_MOVE_MAX;
     loop {
-        match OutgoingMove::new(engine, after_step, view, target, slots.to_vec()) {
-            Err(MoveError::Target(TargetError::NotImporting)) if Instant::now() < until => {
-                std::thread::sleep(CHECK_EVERY)
+        match OutgoingMove::new(engine, host, view, target, slots.to_vec()) {
+            Err(MoveError::Target(TargetError::NotImporting)) if engine.cluster.now() < until => {
+                host.sleep(CHECK_EVERY)
             }
             started => return started,
         }
@@ -267,9 +272,14 @@ fn start_move<'a>(
 }
 
 /// Connects to a primary, and logs in as a node that sends slots.
-fn connect(engine: &Engine, view: &ClusterView, to: Id) -> Result<TargetConnection, MoveError> {
+fn connect<'a>(
+    engine: &'a Engine,
+    host: &'a dyn MoveHost,
+    view: &ClusterView,
+    to: Id,
+) -> Result<TargetConnection<'a>, MoveError> {
     let facts = view.topology.node(to).map(|node| &node.facts).ok_or(MoveError::NoPrimary)?;
-    let mut connection = TargetConnection::open(&Dialer::for_cluster(engine), &facts.address.host, facts.address.port)?;
+    let mut connection = TargetConnection::open(engine, host, &facts.address.host, facts.address.port)?;
     let proof = engine.cluster.proof(ProofPurpose::Import, to, facts.incarnation).ok_or(MoveError::NoProof)?;
     connection.send(&[b"CLUSTER", b"IMPORT", view.me.to_string().as_bytes(), proof.as_bytes()])?;
     connection.wait_for_replies(CONFIRM_MAX)?;
@@ -294,7 +304,7 @@ struct LeftoverKeys {
     /// still have leftovers.
     cleaned: Option<Arc<ClusterView>>,
     /// When to check all slots, if the topology does not change before.
-    full_check_at: Option<Instant>,
+    full_check_at: Option<Duration>,
 }
 
 impl LeftoverKeys {
@@ -302,74 +312,60 @@ impl LeftoverKeys {
         self.full_check_at.is_none() && self.cleaned.as_ref().is_some_and(|cleaned| cleaned.version == view.version)
     }
 
-    fn delete(&mut self, engine: &Engine, view: &Arc<ClusterView>) {
+    fn delete(&mut self, engine: &Engine, host: &dyn MoveHost, view: &Arc<ClusterView>) {
         if self.cleaned.as_ref().is_none_or(|cleaned| cleaned.version != view.version) {
             let cleaned = self.cleaned.clone();
             let was_own = |slot| cleaned.as_ref().is_none_or(|cleaned| !is_foreign(cleaned, slot));
-            self.full_check_at = Some(Instant::now() + STABLE_TOPOLOGY_TIME);
-            if delete_foreign_keys(engine, view, was_own) {
+            self.full_check_at = Some(engine.cluster.now() + STABLE_TOPOLOGY_TIME);
+            if delete_foreign_keys(engine, host, view, was_own) {
                 self.cleaned = Some(view.clone());
             }
-        } else if self.full_check_at.is_some_and(|at| Instant::now() >= at)
-            && delete_foreign_keys(engine, view, |_| true)
+        } else if self.full_check_at.is_some_and(|at| engine.cluster.now() >= at)
+            && delete_foreign_keys(engine, host, view, |_| true)
         {
             self.full_check_at = None;
         }
     }
 }
 
-/// Whether the keys of a slot belong to another shard. If an operator has left the slot without an owner, it may be
-/// given back to this one.
-fn is_foreign(view: &ClusterView, slot: u16) -> bool {
-    match view.slot_state(slot) {
-        SlotState::Elsewhere => true,
-        SlotState::Unassigned => !Slot::new(slot).is_some_and(|slot| view.topology.manual_slots().contains(slot)),
-        SlotState::Here | SlotState::Migrating | SlotState::Importing => false,
-    }
-}
-
 /// Deletes the keys of the selected slots that belong to other shards. Returns whether none are left.
-fn delete_foreign_keys(engine: &Engine, view: &ClusterView, of: impl Fn(u16) -> bool) -> bool {
-    // The first shard of a cluster gets its slots in a later epoch, and its primary may have loaded keys for them.
-    if (0..SLOTS).all(|slot| view.slot_state(slot) == SlotState::Unassigned) {
-        return true;
-    }
+fn delete_foreign_keys(engine: &Engine, host: &dyn MoveHost, view: &ClusterView, of: impl Fn(u16) -> bool) -> bool {
     for slot in (0..SLOTS).filter(|slot| is_foreign(view, *slot) && of(*slot)) {
         while engine.store.keys_in_slot(slot) > 0 {
-            let began = Instant::now();
+            let began = engine.cluster.now();
             let pass = engine.barrier.enter(engine.move_thread_index());
             // A topology is installed under the barrier, so the slots cannot change their owner here.
-            if engine.cluster.view().topology.epoch() != view.topology.epoch() {
+            if engine.cluster.view().topology.epoch() != view.topology.epoch() || engine.life.is_sealed() {
                 return false;
             }
             if !slot_keys::delete_some_in_slot(engine, slot) {
                 break;
             }
             drop(pass);
-            pause(engine, began, Duration::ZERO);
+            pause(engine, host, began, Duration::ZERO);
         }
     }
     true
 }
 
 /// Sleeps after a piece of work, to leave the CPU to others. A node that is stopping has no time for that.
-fn pause(engine: &Engine, began: Instant, least: Duration) {
+fn pause(engine: &Engine, host: &dyn MoveHost, began: Duration, least: Duration) {
     if !engine.cluster.is_leaving() {
-        std::thread::sleep(least.max(PAUSE_FACTOR * began.elapsed()));
+        host.sleep(least.max(PAUSE_FACTOR * (engine.cluster.now() - began)));
     }
 }
 
 /// A move of slots from this node to another shard.
 struct OutgoingMove<'a> {
     engine: &'a Arc<Engine>,
-    after_step: AfterStep<'a>,
+    host: &'a dyn MoveHost,
     target: ShardId,
     epochs: (u64, u64),
     slots: Vec<Slot>,
     /// When the move of each slot started, as an epoch.
     began: BTreeMap<Slot, u64>,
     is_moving: Box<[bool; SLOTS as usize]>,
-    connection: TargetConnection,
+    connection: TargetConnection<'a>,
     /// The version of this node's function libraries before they were merged with the target's.
     functions_version: u64,
     cursor: StreamCursor<'a>,
@@ -387,14 +383,14 @@ impl<'a> OutgoingMove<'a> {
     /// replication stream.
     fn new(
         engine: &'a Arc<Engine>,
-        after_step: AfterStep<'a>,
+        host: &'a dyn MoveHost,
         view: &ClusterView,
         target: ShardId,
         slots: Vec<Slot>,
     ) -> Result<OutgoingMove<'a>, MoveError> {
         let (own, other) = (view.own_shard(), view.topology.shard(target));
         let (Some(own), Some(other)) = (own, other) else { return Err(MoveError::NoShard) };
-        let mut connection = connect(engine, view, other.primary)?;
+        let mut connection = connect(engine, host, view, other.primary)?;
         let numbers: Vec<String> = slots.iter().map(|slot| slot.number().to_string()).collect();
         let mut clear: Vec<&[u8]> = vec![b"CLUSTER", b"CLEARSLOTS"];
         clear.extend(numbers.iter().map(|number| number.as_bytes()));
@@ -403,7 +399,7 @@ impl<'a> OutgoingMove<'a> {
         let in_slots = slots.iter().flat_map(|slot| engine.store.databases_in_slot(slot.number()));
         connection.check_database(in_slots.max().unwrap_or(0))?;
         let functions_version = engine.functions.version();
-        function_sync::merge(engine, view, &mut connection)?;
+        function_sync::merge(engine, host, view, &mut connection)?;
         let mut is_moving = Box::new([false; SLOTS as usize]);
         slots.iter().for_each(|slot| is_moving[slot.index()] = true);
         let epochs = (own.epoch, other.epoch);
@@ -413,7 +409,7 @@ impl<'a> OutgoingMove<'a> {
         let began = view.topology.moves().iter().map(|(slot, a)| (*slot, a.began)).collect();
         let moving = OutgoingMove {
             engine,
-            after_step,
+            host,
             target,
             epochs,
             slots,
@@ -437,13 +433,13 @@ impl<'a> OutgoingMove<'a> {
         loop {
             self.copy_most()?;
             // Everything in flight is confirmed first, so that clients wait less.
-            let began = Instant::now();
+            let began = engine.cluster.now();
             self.connection.wait_for_replies(CONFIRM_MAX)?;
             // A target with a slow disk needs as long for the rest, which may also wait for a sync that has just started.
-            let confirm_max = CONFIRM_MAX.min(HOLD_MAX + 2 * began.elapsed());
+            let confirm_max = CONFIRM_MAX.min(HOLD_MAX + 2 * (engine.cluster.now() - began));
             if engine.functions.version() != self.functions_version {
                 // A node that did not know about this move yet has not sent its change to the target.
-                function_sync::merge(engine, &engine.cluster.view(), &mut self.connection)?;
+                function_sync::merge(engine, self.host, &engine.cluster.view(), &mut self.connection)?;
             }
             self.step_done(SlotMoveStep::Confirmed);
             let slots = self.slots.clone();
@@ -473,7 +469,7 @@ impl<'a> OutgoingMove<'a> {
         loop {
             self.check()?;
             let behind = self.replay(u64::MAX)?;
-            let began = Instant::now();
+            let began = self.engine.cluster.now();
             let batch = self.copy(true)?;
             self.connection.flush()?;
             self.step_done(SlotMoveStep::Copied);
@@ -482,7 +478,7 @@ impl<'a> OutgoingMove<'a> {
                 continue;
             }
             if !self.tracker.is_round_over() {
-                pause(self.engine, began, PAUSE_MIN);
+                pause(self.engine, self.host, began, PAUSE_MIN);
             } else if behind <= REMAINDER_BYTES_MAX {
                 let before = std::mem::replace(&mut missing, self.tracker.start_round());
                 if missing == 0 || 10 * missing >= 9 * before {
@@ -496,7 +492,7 @@ impl<'a> OutgoingMove<'a> {
     ///
     /// The `records` of features follow the last key. The target has `confirm_max` to confirm everything.
     fn copy_rest(&mut self, end: u64, mut records: Vec<Vec<u8>>, confirm_max: Duration) -> Result<bool, MoveError> {
-        let until = Instant::now() + HOLD_MAX;
+        let until = self.engine.cluster.now() + HOLD_MAX;
         self.replay(end)?;
         let must_end = self.releases >= RELEASES_MAX;
         if must_end {
@@ -507,7 +503,7 @@ impl<'a> OutgoingMove<'a> {
             );
         }
         while self.tracker.start_round() > 0 {
-            let is_slow = self.copy(must_end)? == BatchKind::Large || Instant::now() > until;
+            let is_slow = self.copy(must_end)? == BatchKind::Large || self.engine.cluster.now() > until;
             if is_slow && !must_end {
                 return Ok(false);
             }
@@ -522,12 +518,12 @@ impl<'a> OutgoingMove<'a> {
     }
 
     fn step_done(&self, step: SlotMoveStep) {
-        (self.after_step)(step, self.connection.peer());
+        self.host.after_step(step, self.connection.peer());
     }
 
     /// Fails if this node should no longer move the slots.
     fn check(&self) -> Result<(), MoveError> {
-        if self.engine.is_stopping() {
+        if self.engine.is_stopping() || self.engine.life.is_sealed() {
             return Err(MoveError::Stopping);
         }
         let view = self.engine.cluster.view();
@@ -566,7 +562,7 @@ impl<'a> OutgoingMove<'a> {
         let engine = self.engine;
         let (from_epoch, to_epoch) = self.epochs;
         // Requests by the epoch in which the moves started.
-        let mut requests: BTreeMap<u64, (u64, Instant)> = BTreeMap::new();
+        let mut requests: BTreeMap<u64, (u64, Duration)> = BTreeMap::new();
         // Once the entry is committed, the new owner accepts writes that reads here would miss. Taking the
         // barrier waits for running reads.
         engine.barrier.run_exclusive(|| engine.cluster.set_reads_held(true));
@@ -594,7 +590,7 @@ impl<'a> OutgoingMove<'a> {
             }
             requests.retain(|began, (ticket, since)| {
                 let is_over = !pending.contains_key(began)
-                    || since.elapsed() > REQUEST_RETRY_AFTER
+                    || engine.cluster.now() - *since > REQUEST_RETRY_AFTER
                     // After success, the new topology arrives soon. After an error, its reason shows in the
                     // topology, too.
                     || engine.cluster.take_request_result(*ticket).is_some_and(|how| how.is_err());
@@ -610,20 +606,20 @@ impl<'a> OutgoingMove<'a> {
                 let change =
                     TopologyChange::EndMove { slots: slots.into_iter().collect(), began, from_epoch, to_epoch };
                 if let Some(ticket) = engine.cluster.submit_request(ClusterRequest::Change(change)) {
-                    requests.insert(began, (ticket, Instant::now()));
+                    requests.insert(began, (ticket, engine.cluster.now()));
                 }
             }
             self.step_done(SlotMoveStep::EndRequested);
-            std::thread::sleep(Duration::from_millis(1));
+            self.host.sleep(Duration::from_millis(1));
         }
     }
 
     /// Waits until the target has a topology of this epoch, with a time limit.
     fn wait_until_known(&mut self, epoch: u64) {
-        let until = Instant::now() + LEARN_MAX;
-        while Instant::now() < until && !self.engine.is_stopping() {
+        let until = self.engine.cluster.now() + LEARN_MAX;
+        while self.engine.cluster.now() < until && !self.engine.is_stopping() {
             match self.connection.topology_epoch(LEARN_MAX) {
-                Ok(known) if known < epoch => std::thread::sleep(Duration::from_millis(1)),
+                Ok(known) if known < epoch => self.host.sleep(Duration::from_millis(1)),
                 _ => return,
             }
         }

@@ -106,7 +106,7 @@ pub fn start(
             // The folder may have append-only files, which will lack this run's writes.
             last_stop::take(engine, None);
             if config.warm && !marks::are_of_replica(engine) {
-                engine.replication.restore_completeness(Completeness::Corrected, None);
+                engine.replication.restore_completeness(Completeness::Corrected);
             }
         }
         engine.barrier.run_exclusive(|| roles::settle_data(engine));
@@ -181,6 +181,10 @@ fn restore(
     let Some(found) = &source else { return load_source(engine, config, source, may_load) };
     let last_stop = last_stop::take(engine, found.paths().last().map(AsRef::as_ref));
     let is_own = config.load.is_none() && !config.salvage;
+    // The leader promotes no other member meanwhile, however long loading takes.
+    if is_own && let LastStop::Primary(epoch) | LastStop::Replica(epoch) = last_stop {
+        engine.replication.set_final_epoch(epoch);
+    }
     let is_append_only = matches!(found, DataSource::AppendOnly(_));
     let has_exact_marks = !is_append_only
         && !marks::are_of_replica(engine)
@@ -189,7 +193,7 @@ fn restore(
     let start = load_source(engine, config, source, may_load)?;
     let has_guards = || !engine.store.databases_with_guards().is_empty();
     let completeness = match last_stop {
-        LastStop::Primary if !config.salvage => Completeness::Complete,
+        LastStop::Primary(_) if !config.salvage => Completeness::Complete,
         _ if is_own && has_exact_marks => Completeness::Corrected,
         LastStop::Synced if is_own && is_append_only => Completeness::Assumed,
         LastStop::Unrecorded if is_of_earlier_version && has_guards() && last_stop::note_running() => {
@@ -197,11 +201,7 @@ fn restore(
         }
         _ => Completeness::Unknown,
     };
-    let final_epoch = match last_stop {
-        LastStop::Replica(epoch) if is_own => Some(epoch),
-        _ => None,
-    };
-    engine.replication.restore_completeness(completeness, final_epoch);
+    engine.replication.restore_completeness(completeness);
     Ok(start)
 }
 
@@ -276,6 +276,9 @@ fn load(engine: &Engine, path: &Path, is_own: bool, is_salvaging: bool) -> Resul
     if !is_whole {
         log_left_out(path, left_out);
         engine.saves.loaded(0);
+    }
+    if is_own {
+        engine.replication.follow_provenance(&loaded.provenance);
     }
     if let (Ok(()), true, Some(mut place)) = (&result, is_own, loaded.place) {
         if is_whole {

@@ -67,6 +67,7 @@ impl ThreadPlan {
         if let Some(options) = bus {
             plan.add_cluster(engine, options, breakpoint)?;
         }
+        plan.add("larder-life", |engine| operations::life::run(engine));
         plan.add("larder-compress", |engine| operations::compression::run(engine));
         // A node that joins may inherit `warm`.
         if engine.warm.is_on() || !engine.settings.join().is_empty() {

@@ -13,6 +13,7 @@ mod leader;
 mod notices;
 mod recovery;
 mod requests;
+mod stopping;
 #[cfg(test)]
 mod tests;
 
@@ -23,9 +24,10 @@ use super::consensus::{
     self, CommittedEntry, Consensus, EntryPayload, Index, MemberId, RaftRole, ResumeError, StepOutput, TicketOutcome,
 };
 use super::id::Id;
-use super::orchestrator::{NodeReport, OrchestratorSettings, StopImpact};
+use super::node_state::NodeState;
+use super::orchestrator::{NodeReport, OrchestratorSettings};
 use super::round_trips::RoundTrips;
-use super::shard_lease::{LeaseView, PrimaryContact};
+use super::shard_lease::{self, LeaseView, PrimaryContact};
 use super::topology::{ChangeError, NodeFacts, Topology, TopologyChange, decode_change};
 use leader::LeaderState;
 pub use notices::ClusterNotice;
@@ -35,6 +37,7 @@ use requests::{PendingRequests, RequestOrigin};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+use stopping::AnnouncedStop;
 
 /// The time between two calls of [`ControlPlane::tick`].
 pub const TICK: Duration = Duration::from_millis(50);
@@ -59,9 +62,6 @@ const JOURNAL_RETRY_TICKS: u64 = 5;
 
 /// A gap between two ticks that is longer than this means that the process or the machine was suspended.
 const SUSPENSION_MIN: Duration = Duration::from_millis(500);
-
-/// Nodes whose stops begin within this time know of each other, and hand nothing to one another.
-const STOP_SETTLE: Duration = Duration::from_millis(250);
 
 /// The log is replaced by a snapshot once it exceeds this many bytes.
 ///
@@ -100,19 +100,18 @@ pub struct ControlPlane<D> {
     /// The latest health summary from the leader.
     health: HealthSummary,
     hand_over_to: Option<Id>,
-    /// The leader's latest answer to what the cluster would lose if this node stopped. Cleared when it is read.
-    stop_impact: Option<StopImpact>,
-    /// Since when this node is about to stop.
-    stopping_since: Option<Duration>,
+    /// `None` unless this node is about to stop.
+    stop: Option<AnnouncedStop>,
+    /// When the promises of all other nodes count again, as far as the log has shown their restarts.
+    others_rested_at: Duration,
     /// Whether a topology has listed this start of the node.
     was_registered: bool,
     /// Whether the node had a log when it started.
     is_restart: bool,
     /// The time of the last tick.
     last_tick: Duration,
-    /// The offset of this node in the stream of its shard; `None` while it is loading data.
-    offset: Option<u64>,
-    stream_epoch: Option<u64>,
+    /// What the node reports.
+    state: NodeState,
     ticks: u64,
     /// The ticks since Raft's last one, and since a leader was last known.
     unspent_ticks: u64,
@@ -195,13 +194,12 @@ impl<D: Disk> ControlPlane<D> {
             ids_by_number: BTreeMap::new(),
             health: HealthSummary::default(),
             hand_over_to: None,
-            stop_impact: None,
-            stopping_since: None,
+            stop: None,
+            others_rested_at: Duration::ZERO,
             was_registered: false,
             is_restart: false,
             last_tick: Duration::ZERO,
-            offset: None,
-            stream_epoch: None,
+            state: NodeState::default(),
             ticks: 0,
             unspent_ticks: 0,
             leaderless_ticks: 0,
@@ -218,11 +216,10 @@ impl<D: Disk> ControlPlane<D> {
 
     // --- events
 
-    /// Must be called every [`TICK`]. `offset` is the position of the node in the stream of its shard; `None` while
-    /// it is loading data.
-    pub fn tick(&mut self, now: Duration, offset: Option<u64>, contact: PrimaryContact) {
+    /// Must be called every [`TICK`].
+    pub fn tick(&mut self, now: Duration, state: NodeState, contact: PrimaryContact) {
         self.ticks += 1;
-        self.offset = offset;
+        self.state = NodeState { intent: self.announce(now, state.intent), ..state };
         self.contact = contact;
         self.tick_consensus();
         let gap = now.saturating_sub(std::mem::replace(&mut self.last_tick, now));
@@ -231,10 +228,12 @@ impl<D: Disk> ControlPlane<D> {
         {
             leader.resume_after_pause(now);
         }
-        self.register(now);
-        if self.ticks.is_multiple_of(REPORT_TICKS) {
+        // The leader has to know of a stop in order before it learns of the restart.
+        let is_registered = self.topology.node(self.me.node).is_some_and(|node| node.facts == self.me.facts);
+        if self.ticks.is_multiple_of(REPORT_TICKS) || self.stop.is_some() || !is_registered {
             self.report(now);
         }
+        self.register(now);
         self.lead_tick(now);
         self.retry_requests(now);
         let wants_snapshot = self.consensus.log_bytes() > LOG_BYTES_MAX || self.consensus.wants_snapshot();
@@ -242,11 +241,6 @@ impl<D: Disk> ControlPlane<D> {
             // An error only means that there is a snapshot already, or that nothing was applied since.
             let _ = self.consensus.compact(self.consensus.applied(), self.topology.encode());
         }
-    }
-
-    /// Sets the [`NodeReport::stream_epoch`] of the following reports.
-    pub fn set_stream_epoch(&mut self, epoch: Option<u64>) {
-        self.stream_epoch = epoch;
     }
 
     /// Applies the setting `cluster-node-timeout`.
@@ -283,6 +277,9 @@ impl<D: Disk> ControlPlane<D> {
         if number > 0 {
             self.ids_by_number.insert(number, from);
         }
+        if let Some(stop) = &mut self.stop {
+            stop.unreachable.remove(&from);
+        }
         match message {
             Message::Raft(bytes) => {
                 let number = self.topology.node(from).map_or(number, |node| node.number);
@@ -300,7 +297,7 @@ impl<D: Disk> ControlPlane<D> {
             Message::ReportReply { sent_us, reply } => {
                 let sent = Duration::from_micros(sent_us);
                 self.round_trips.add(now.saturating_sub(sent));
-                self.hand_over_to = reply.hand_over_to;
+                self.take_reply(sent, reply);
             }
             Message::Propose { number, change } => {
                 self.handle_peer_request(now, from, number, ControlRequest::Change(change))
@@ -311,12 +308,6 @@ impl<D: Disk> ControlPlane<D> {
             Message::ChangeOutcome { number, outcome } => self.handle_outcome(number, from, outcome),
             Message::QuietShards(quiet) => self.take_quiet_shards(now, from, quiet),
             Message::Health(health) => self.health = health,
-            Message::PrepareStop { incarnation } => {
-                if let Some(stop_impact) = self.stop_impact_of(now, (from, incarnation)) {
-                    self.out.messages.push((from, Message::StopImpact(stop_impact)));
-                }
-            }
-            Message::StopImpact(stop_impact) => self.stop_impact = Some(stop_impact),
             // The shell handles these. They concern the membership itself, or must not wait for the disk.
             Message::Invite { .. }
             | Message::Policies(_)
@@ -335,45 +326,11 @@ impl<D: Disk> ControlPlane<D> {
         self.submit_as(now, RequestOrigin::Local(number), request);
     }
 
-    /// Tells the leader that this node is about to stop, and asks what the cluster would lose with it. Returns the
-    /// answer to an earlier call, if there is a new one.
-    pub fn prepare_stop(&mut self, now: Duration) -> Option<StopImpact> {
-        let since = *self.stopping_since.get_or_insert(now);
-        let stop_impact = self.announce_stop(now);
-        if now.saturating_sub(since) < STOP_SETTLE && self.topology.nodes().len() > 1 {
-            return None;
-        }
-        if self.is_leader() {
-            if stop_impact.is_some_and(|stop_impact| !stop_impact.should_wait()) {
-                // That saves the others the election timeout.
-                self.transfer_leadership(&BTreeSet::new());
-            }
-            return stop_impact;
-        }
-        self.stop_impact.take()
-    }
-
-    /// Tells the leader that this node is about to stop. Returns the answer if this node is the leader.
-    fn announce_stop(&mut self, now: Duration) -> Option<StopImpact> {
-        let incarnation = self.me.facts.incarnation;
-        if self.is_leader() {
-            return self.stop_impact_of(now, (self.me.node, incarnation));
-        }
-        self.out.messages.push((self.leader()?, Message::PrepareStop { incarnation }));
-        None
-    }
-
-    /// Whether this node and the reachable others are a majority of the voters.
-    pub fn can_elect(&self, is_reachable: impl Fn(Id) -> bool) -> bool {
-        let voters = self.consensus.members().voters;
-        let is_there = |id: Id| id == self.me.node || is_reachable(id);
-        let there =
-            voters.iter().filter(|voter| self.topology.node_by_number(voter.0).is_some_and(|(id, _)| is_there(id)));
-        2 * there.count() > voters.len()
-    }
-
     /// Messages to this node have been lost for certain.
     pub fn peer_unreachable(&mut self, id: Id) {
+        if let Some(stop) = &mut self.stop {
+            stop.unreachable.insert(id);
+        }
         if let Some(number) = self.number_of(id) {
             self.consensus.report_unreachable(MemberId(number));
         }
@@ -471,26 +428,29 @@ impl<D: Disk> ControlPlane<D> {
         }
     }
 
-    /// Sends a report to the leader.
+    /// Sends a report to the leader. A stopping node that lacks one sends it to all voters, and so finds out whether they can
+    /// elect one.
     fn report(&mut self, now: Duration) {
-        if self.stopping_since.is_some() {
-            // A new leader that only got the report would count on the vote of this node, and let the next one stop.
-            self.announce_stop(now);
-        }
         let report = NodeReport {
             node: self.me.node,
             incarnation: self.me.facts.incarnation,
             epoch: self.topology.epoch(),
-            offset: self.offset,
             contact: self.contact,
-            stream_epoch: self.stream_epoch,
+            state: self.state,
         };
         if self.is_leader() {
             if let Some(reply) = self.reply_to_report(now, report) {
-                self.hand_over_to = reply.hand_over_to;
+                self.take_reply(now, reply);
             }
-        } else if let Some(leader) = self.leader() {
-            self.out.messages.push((leader, Message::Report { sent_us: now.as_micros() as u64, report }));
+            return;
+        }
+        let receivers: Vec<Id> = match (self.leader(), &self.stop) {
+            (Some(leader), Some(stop)) if !stop.unreachable.contains(&leader) => vec![leader],
+            (_, Some(_)) => self.consensus.members().voters.iter().filter_map(|voter| self.id_of(voter.0)).collect(),
+            (leader, None) => Vec::from_iter(leader),
+        };
+        for to in receivers.into_iter().filter(|id| *id != self.me.node) {
+            self.out.messages.push((to, Message::Report { sent_us: now.as_micros() as u64, report: report.clone() }));
         }
     }
 
@@ -587,6 +547,12 @@ impl<D: Disk> ControlPlane<D> {
         // Entries from before the current start of this node are replayed and cause no notices.
         let is_new = self.topology.node(self.me.node).is_some_and(|node| node.facts == self.me.facts);
         self.out.notices.extend(ClusterNotice::of(&self.topology, &change).filter(|_| is_new));
+        if let TopologyChange::Join { node, facts, .. } = &change
+            && is_new
+            && self.topology.node(*node).is_some_and(|known| known.facts.incarnation != facts.incarnation)
+        {
+            self.others_rested_at = self.last_tick + shard_lease::rest_time();
+        }
         let result = self.topology.apply(index, &change);
         self.out.topology_changed |= result.is_ok();
         self.results.insert(index, result);

@@ -137,7 +137,7 @@ impl InSyncTracker {
         // Members that left while there was no quorum may be promoted, too. They lack the writes since then.
         update.promotable = Some(required.union(&shard.eligible).copied().collect());
         update.in_sync = required.clone();
-        update.required_acks = shard.has_quorum().then_some(required);
+        update.required_acks = topology.has_write_quorum(shard).then_some(required);
         update
     }
 
@@ -279,7 +279,7 @@ mod tests {
         let (mut tracker, mut log) = (InSyncTracker::default(), Log::new(&[]));
         let mut update = |log: &Log, time, end, replicas: &[ReplicaProgress]| {
             let update = tracker.update(ms(time), &log.0, SHARD, end, replicas);
-            (update.required_acks, update.changes)
+            (Some(update.in_sync), update.changes)
         };
         assert_eq!(update(&log, 0, 90, &[at(2, 90)]), (required(&[2]), vec![]));
         assert_eq!(update(&log, 50, 100, &[at(2, 99)]), (required(&[2]), vec![]));
@@ -297,7 +297,7 @@ mod tests {
         let (mut tracker, mut log) = (InSyncTracker::default(), Log::new(&[]));
         let mut update = |log: &Log, time, replicas: &[ReplicaProgress]| {
             let update = tracker.update(ms(time), &log.0, SHARD, 100, replicas);
-            (update.required_acks, update.changes.len())
+            (Some(update.in_sync), update.changes.len())
         };
         update(&log, 0, &[at(2, 100)]);
         update(&log, 50, &[at(2, 100)]);
@@ -316,7 +316,8 @@ mod tests {
     fn a_replica_far_behind_delays_no_writes() {
         let far = [at(2, LAG_BYTES_MAX - 1)];
         let update = InSyncTracker::default().update(ms(0), &Log::new(&[]).0, SHARD, 2 * LAG_BYTES_MAX, &far);
-        assert_eq!(update.required_acks, required(&[]));
+        assert_eq!(update.in_sync, BTreeSet::new());
+        assert_eq!(update.required_acks, None, "one copy is no quorum");
     }
 
     #[test]

@@ -22,8 +22,9 @@ mod vacating;
 mod voters;
 
 use super::id::{Id, ShardId};
+use super::node_state::{CopyPosition, NodeState, StopIntent};
 use super::shard_lease::{PrimaryContact, QuietShards};
-use super::topology::{Topology, TopologyChange};
+use super::topology::{Shard, Topology, TopologyChange};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 pub use stopping::StopImpact;
@@ -75,11 +76,8 @@ pub struct NodeReport {
     pub incarnation: u64,
     /// The epoch of the node's topology.
     pub epoch: u64,
-    /// The position of the node in the stream of its shard; `None` while it is loading data.
-    pub offset: Option<u64>,
     pub contact: PrimaryContact,
-    /// The epoch of the shard in which that stream was last written. Only streams for append-only files say so.
-    pub stream_epoch: Option<u64>,
+    pub state: NodeState,
 }
 
 /// The leader's reply to a report.
@@ -88,6 +86,8 @@ pub struct ReportReply {
     /// The replica to which the node should hand over its shard. It must hold writes back until the replica has all
     /// of them, and then propose the promotion.
     pub hand_over_to: Option<Id>,
+    /// What the cluster would lose with a node that is about to stop. `None` while the leader cannot tell.
+    pub impact: Option<StopImpact>,
 }
 
 /// A change that the orchestrator wants to be proposed.
@@ -120,10 +120,8 @@ pub struct Orchestrator {
     quiet: BTreeMap<Id, (Duration, QuietShards)>,
     /// When a failover was last proposed.
     promoted_at: Option<Duration>,
-    /// The nodes that are about to stop, with their incarnations.
-    stopping: BTreeMap<Id, u64>,
-    /// Those of them that want to hand their slots over.
-    vacating: BTreeSet<Id>,
+    /// The epochs whose last write nodes say that they have. A restarted node says so before it is registered.
+    final_epochs: BTreeMap<Id, u64>,
     /// The target placement of all slots.
     plan: Option<moves::PlacementPlan>,
 }
@@ -154,9 +152,6 @@ pub enum FailoverError {
     /// The primary may be serving without knowing of the replica.
     #[error("node {0} has never heard from its primary, which may still be serving; stop or remove the primary first")]
     UnknownToPrimary(Id),
-    /// A stopping primary has asked for other shards to take its slots.
-    #[error("the slots of node {0} stay where they are: it has a successor, or no other shard can take them")]
-    NoHeir(Id),
 }
 
 #[derive(Clone, Debug)]
@@ -187,9 +182,8 @@ impl Orchestrator {
             reports: BTreeMap::new(),
             hand_overs: BTreeMap::new(),
             requests: BTreeMap::new(),
-            stopping: BTreeMap::new(),
+            final_epochs: BTreeMap::new(),
             other_version_at: BTreeMap::new(),
-            vacating: BTreeSet::new(),
             gone: BTreeSet::new(),
             quiet: BTreeMap::new(),
             promoted_at: None,
@@ -221,11 +215,23 @@ impl Orchestrator {
     }
 
     /// Handles the report of a node and returns the reply.
-    pub fn handle_report(&mut self, now: Duration, topology: &Topology, report: NodeReport) -> ReportReply {
+    pub fn handle_report(
+        &mut self,
+        now: Duration,
+        topology: &Topology,
+        members: &MemberNumbers,
+        report: NodeReport,
+    ) -> ReportReply {
         let id = report.node;
+        let NodeState { position, intent, .. } = report.state;
+        if position.is_final {
+            self.final_epochs.insert(id, position.epoch);
+        } else {
+            self.final_epochs.remove(&id);
+        }
         let Some(node) = topology.node(id).filter(|node| node.facts.incarnation == report.incarnation) else {
-            // The node must register first.
-            return ReportReply::default();
+            // The node must register first. Until then, nothing depends on it.
+            return ReportReply { hand_over_to: None, impact: Some(StopImpact::default()) };
         };
         let previous = self.reports.get(&id).filter(|last| last.report.incarnation == report.incarnation);
         let first_seen = previous.map_or(now, |last| last.first_seen);
@@ -238,10 +244,15 @@ impl Orchestrator {
         self.reports.insert(id, LastReport { first_seen, received_at: now, returns, report });
         self.gone.remove(&id);
         self.other_version_at.remove(&id);
-        let Some(shard_id) = node.shard else { return ReportReply::default() };
-        let shard = topology.shard(shard_id).filter(|shard| shard.primary == id && shard.has_valid_primary());
-        let Some(shard) = shard else { return ReportReply::default() };
-        ReportReply { hand_over_to: self.hand_overs.get(&shard_id).copied().filter(|to| shard.replicas.contains(to)) }
+        let view = OrchestratorView { orchestrator: self, topology, now };
+        let is_stopping = intent != StopIntent::Stays;
+        let successor = node.shard.and_then(|shard_id| {
+            let shard = topology.shard(shard_id).filter(|shard| shard.primary == id && shard.has_valid_primary())?;
+            let chosen = self.hand_overs.get(&shard_id).copied().filter(|to| shard.replicas.contains(to));
+            if is_stopping { stopping::successor(&view, shard) } else { chosen }
+        });
+        let impact = if is_stopping { stopping::impact(&view, members, id, node) } else { None };
+        ReportReply { hand_over_to: successor, impact }
     }
 
     /// When this node became the leader.
@@ -251,8 +262,6 @@ impl Orchestrator {
 
     /// Requests a failover to this replica. The primary hands over first. A `forced` failover does not wait for
     /// that, and accepts that the replica may lack writes.
-    ///
-    /// A primary that is about to stop names itself to ask for other shards (`vacating.rs`) in place of a replica.
     ///
     /// # Errors
     ///
@@ -267,9 +276,6 @@ impl Orchestrator {
         let shard = topology.node(node).ok_or(FailoverError::UnknownNode(node))?.shard;
         let shard = shard.and_then(|id| Some((id, topology.shard(id)?)));
         let (id, shard) = shard.ok_or(FailoverError::NotInShard(node))?;
-        if shard.primary == node && !forced && self.stopping.contains_key(&node) {
-            return self.vacate(now, topology, shard);
-        }
         if shard.primary == node {
             return Err(FailoverError::AlreadyPrimary(node));
         }
@@ -291,9 +297,6 @@ impl Orchestrator {
     /// Returns the next changes. The caller proposes all of them and calls this again once it knows all outcomes.
     pub fn decide(&mut self, now: Duration, topology: &Topology, members: &MemberNumbers) -> Vec<ProposedChange> {
         self.track_nodes(now, topology);
-        self.stopping
-            .retain(|id, incarnation| topology.node(*id).is_some_and(|node| node.facts.incarnation == *incarnation));
-        self.vacating.retain(|id| self.stopping.contains_key(id));
         self.requests.retain(|id, request| {
             let shard = topology.shard(*id).filter(|shard| shard.replicas.contains(&request.node));
             shard.is_some() && now < request.until
@@ -309,11 +312,10 @@ impl Orchestrator {
         }
         changes.extend(roles);
         let promotions = failover::decide(&view);
-        let is_promoting = !promotions.is_empty();
+        let is_promoting = promotions.iter().any(|change| matches!(change, TopologyChange::Promote { .. }));
         // After a change of the voters, a new primary would have to wait for its first lease.
         let keeps_voters = is_promoting || failover::is_near(&view);
-        let mut proposed: Vec<ProposedChange> =
-            promotions.into_iter().map(|promotion| ProposedChange::Change(promotion.into())).collect();
+        let mut proposed: Vec<ProposedChange> = promotions.into_iter().map(ProposedChange::Change).collect();
         // If a new shard is being created, it gets the unowned slots first.
         if !changes.iter().any(|change| matches!(change, TopologyChange::NewShard { .. })) {
             changes.extend(moves::decide(&view, &mut plan));
@@ -334,6 +336,7 @@ impl Orchestrator {
     /// Forgets removed nodes, and gives a node that has just joined or restarted time for its first report.
     fn track_nodes(&mut self, now: Duration, topology: &Topology) {
         self.reports.retain(|id, _| topology.node(*id).is_some());
+        self.final_epochs.retain(|id, _| topology.node(*id).is_some());
         self.gone.retain(|id| topology.node(*id).is_some());
         self.other_version_at.retain(|id, _| topology.node(*id).is_some());
         let expected_since = topology.nodes().keys().map(|id| (*id, self.expected_since(*id, now))).collect();
@@ -369,7 +372,8 @@ impl Orchestrator {
         // After a change of the leader, all nodes first get time to report.
         let is_silent = |id: &Id| view.has_failed(*id);
         let (silent, alive): (Vec<Id>, Vec<Id>) = topology.nodes().keys().copied().partition(is_silent);
-        let offsets = alive.into_iter().filter_map(|id| Some((id, view.report(id)?.offset?))).collect();
+        let offsets =
+            alive.into_iter().filter_map(|id| Some((id, view.report(id)?.state.loaded_position()?.offset))).collect();
         (silent.into_iter().collect(), offsets)
     }
 }
@@ -410,7 +414,7 @@ impl OrchestratorView<'_> {
 
     /// Whether the node has announced that it is about to stop.
     fn is_stopping(&self, id: Id) -> bool {
-        self.orchestrator.stopping.contains_key(&id)
+        self.state(id).is_some_and(|state| state.intent != StopIntent::Stays)
     }
 
     fn is_leaving(&self, id: Id) -> bool {
@@ -431,6 +435,16 @@ impl OrchestratorView<'_> {
         self.orchestrator.reports.get(&id).map(|last| &last.report)
     }
 
+    /// What the current incarnation of a node has said last.
+    fn state(&self, id: Id) -> Option<NodeState> {
+        self.report(id).filter(|report| self.is_current(report)).map(|report| report.state)
+    }
+
+    /// The position of a node that has loaded its data.
+    fn position(&self, id: Id) -> Option<CopyPosition> {
+        self.state(id)?.loaded_position()
+    }
+
     /// Whether no primary still accepts writes for slots that an operator has taken away from it. Each has reported that
     /// it knows the change, or its process has ended.
     fn may_assign_slots(&self) -> bool {
@@ -444,13 +458,13 @@ impl OrchestratorView<'_> {
         released_at == 0 || self.topology.shards().values().all(|shard| knows(shard.primary))
     }
 
-    /// The shards that should own slots: those with a member that is not being drained, unless they are vacating.
-    /// If there are none, all shards.
+    /// The shards that should own slots: those with a member that is not being drained, unless they are vacating or have to
+    /// be dissolved. If there are none, all shards.
     fn staying_shards(&self) -> BTreeSet<ShardId> {
-        let stays =
-            |shard: &super::topology::Shard| shard.members().any(|id| !self.is_leaving(id)) && !self.is_vacating(shard);
-        let staying: BTreeSet<_> =
+        let stays = |shard: &Shard| shard.members().any(|id| !self.is_leaving(id)) && !self.is_vacating(shard);
+        let mut staying: BTreeSet<_> =
             self.topology.shards().iter().filter(|(_, shard)| stays(shard)).map(|(id, _)| *id).collect();
+        roles::drop_surplus_shards(self, &mut staying);
         if staying.is_empty() { self.topology.shards().keys().copied().collect() } else { staying }
     }
 }

@@ -75,6 +75,8 @@ pub struct Topology {
     manual_slots: SlotRanges,
     /// The log index at which an operator last took slots away from a shard; 0 for never.
     released_at: u64,
+    /// The log index at which the keys of slots were last given up; 0 for never.
+    given_up_at: u64,
     moves: BTreeMap<Slot, SlotMove>,
     /// The rules for keys: prefix to fields, as text. The cluster does not interpret them.
     rules: BTreeMap<String, String>,
@@ -169,6 +171,9 @@ pub struct Shard {
     pub quorum_members: BTreeSet<Id>,
     /// The log index at which the primary was promoted or restarted after a crash.
     pub epoch: u64,
+    /// The epoch in which the primary has stopped in order, until the next promotion. The shard waits for a copy that has
+    /// the last write of that epoch.
+    pub stopped_in: Option<u64>,
 }
 
 impl Shard {
@@ -220,6 +225,7 @@ impl Default for Topology {
             slots: SlotMap::default(),
             manual_slots: SlotRanges::default(),
             released_at: 0,
+            given_up_at: 0,
             moves: BTreeMap::new(),
             rules: BTreeMap::new(),
             users: BTreeMap::new(),
@@ -239,12 +245,6 @@ impl Topology {
 
     pub fn epoch(&self) -> u64 {
         self.epoch
-    }
-
-    /// Whether a node other than `me` has restarted since an earlier topology.
-    pub fn has_restart_since(&self, before: &Topology, me: Id) -> bool {
-        let mut others = self.nodes.iter().filter(|(id, _)| **id != me);
-        others.any(|(id, node)| before.node(*id).is_some_and(|known| known.facts.incarnation != node.facts.incarnation))
     }
 
     /// The number of nodes that founded the cluster. They have the lowest numbers.
@@ -319,6 +319,17 @@ impl Topology {
     /// owner, the primaries have to know that they have lost them.
     pub fn released_at(&self) -> u64 {
         self.released_at
+    }
+
+    /// The log index at which the keys of slots were last given up; 0 for never. Before such slots get a new owner, it has to
+    /// delete what it has of them from unfinished moves.
+    pub fn given_up_at(&self) -> u64 {
+        self.given_up_at
+    }
+
+    /// Whether a shard may acknowledge writes at `quorum`. One copy is not enough if the cluster asks for replicas.
+    pub fn has_write_quorum(&self, shard: &Shard) -> bool {
+        shard.has_quorum() && (self.replicas_wanted == 0 || shard.in_sync.len() > 1)
     }
 
     /// The slots that are moving.

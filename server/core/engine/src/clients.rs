@@ -545,8 +545,10 @@ impl PauseEnds {
 pub enum WriteHold {
     /// A replica is about to become the primary.
     HandOver = 1,
-    /// The node stops, and a slow replica has to catch up first.
+    /// The node saves its data for the last time.
     Stop = 2,
+    /// The replicas were told that no write follows in this epoch.
+    StreamEnd = 4,
 }
 
 /// Which commands are paused, and until when.
@@ -656,7 +658,7 @@ impl Clients {
         self.all().iter().for_each(|client| client.wake());
     }
 
-    /// Starts or stops holding writes, independent of any pause and of the other reason.
+    /// Starts or stops holding writes, independent of any pause and of the other reasons.
     pub fn hold_writes(&self, reason: WriteHold, holds: bool) {
         let ends = self.pause.lock();
         if holds {
@@ -669,6 +671,10 @@ impl Clients {
         if !holds {
             self.all().iter().for_each(|client| client.wake());
         }
+    }
+
+    pub fn holds_writes_for(&self, reason: WriteHold) -> bool {
+        self.write_holds.load(Relaxed) & reason as u8 != 0
     }
 
     pub fn holds_writes(&self) -> bool {

@@ -13,7 +13,6 @@ mod slot_import;
 mod view;
 
 pub use bus_stats::OpenLink;
-pub use departure::ANSWER_MAX;
 pub use manual::SlotMark;
 pub use peer_status::{Availability, ControlStatus, Health, Leadership, PeerStatus, PeerStatuses, ServingState};
 pub use requests::{ClusterRequest, ClusterRequestError, RequestTicket};

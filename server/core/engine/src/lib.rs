@@ -30,6 +30,7 @@ pub mod key_args;
 pub mod key_holds;
 pub mod key_watchers;
 pub mod keyspace_events;
+pub mod life;
 pub mod limits;
 pub mod loading;
 pub mod migration;
@@ -67,6 +68,7 @@ use crate::hot_key_session::HotKeys;
 use crate::hot_reads::HotReads;
 use crate::ids::random_id;
 use crate::keyspace_events::{EnabledEvents, EventClass};
+use crate::life::NodeLife;
 use crate::limits::CollectionLimits;
 use crate::loading::LoadingProgress;
 use crate::migration::Migrations;
@@ -158,8 +160,8 @@ pub struct Engine {
     pub scripts: ScriptRegistry,
     /// Function libraries.
     pub functions: FunctionRegistry,
-    /// Whether to write a snapshot when the node stops.
-    saves_last: AtomicBool,
+    /// Whether the node starts, serves or stops.
+    pub life: NodeLife,
     pub slowlog: SlowLog,
     /// The other logs of `COMMANDLOG`.
     pub large_requests: SlowLog,
@@ -267,7 +269,7 @@ impl Engine {
             tls: parts.tls,
             functions: FunctionRegistry::default(),
             scripts: ScriptRegistry::new(threads),
-            saves_last: AtomicBool::new(false),
+            life: NodeLife::default(),
             slowlog: SlowLog::default(),
             large_requests: SlowLog::default(),
             large_replies: SlowLog::default(),
@@ -370,7 +372,7 @@ impl Engine {
         (self.room)(clients)
     }
 
-    /// Starts a graceful stop: running requests finish first.
+    /// Closes the node: running requests finish first. It hands nothing over, unlike [`NodeLife::request_stop`].
     pub fn stop(&self) {
         if !self.stopping.swap(true, Relaxed) {
             self.scripts.set_stopping(true);
@@ -381,21 +383,10 @@ impl Engine {
         }
     }
 
-    /// Like [`Engine::stop`]. `saves` says whether to write a snapshot at the end.
-    pub fn stop_with_save(&self, saves: bool) {
-        self.saves_last.store(saves, Relaxed);
-        self.stop();
-    }
-
-    /// What is left of `shutdown-timeout`, which all waits of a stop share. It runs from the first call.
+    /// What is left of `shutdown-timeout` for a node that closes.
     pub fn stop_time_left(&self) -> Duration {
-        let now = Instant::now();
-        self.saves.stop_deadline.get_or_init(|| now + self.settings.shutdown_timeout()).saturating_duration_since(now)
-    }
-
-    /// Whether to write a snapshot when the node has stopped.
-    pub fn saves_last(&self) -> bool {
-        self.saves_last.load(Relaxed)
+        let now = self.cluster.now();
+        self.life.closing_deadline(now + self.settings.shutdown_timeout()).saturating_sub(now)
     }
 
     /// Enables [`Engine::itself`].

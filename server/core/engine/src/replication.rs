@@ -175,6 +175,8 @@ struct ReplicationState {
     provenance: Provenance,
     completeness: Completeness,
     final_epoch: Option<u64>,
+    /// Whether the node has told its replicas that no write follows in its epoch.
+    has_ended: bool,
     /// The epoch in which the node is the valid primary of its shard.
     lead: Option<ShardEpoch>,
     dormancy: Option<Dormancy>,
@@ -246,6 +248,7 @@ impl Default for Replication {
                 provenance: Provenance::Unknown,
                 completeness: Completeness::Unknown,
                 final_epoch: None,
+                has_ended: false,
                 lead: None,
                 dormancy: None,
                 has_discarded: false,
@@ -297,7 +300,7 @@ impl Replication {
         let mut bytes = Vec::new();
         command_encoding::push_command(&mut bytes, words.iter().copied());
         let mut state = self.state.lock();
-        if state.upstream.is_some() || state.dormancy.is_some() {
+        if state.upstream.is_some() || state.dormancy.is_some() || state.has_ended {
             return;
         }
         state.buffer.push(&bytes);

@@ -11,9 +11,9 @@ use parking_lot::Mutex;
 use schedule::SnapshotSchedule;
 pub use schedule::TEMPORARY_END;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
-use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 /// Writes snapshots, and keeps their status.
@@ -32,14 +32,8 @@ pub struct SnapshotSaver {
     /// Held while the file is replaced, so that a snapshot and a flush take turns. It contains the running snapshot's
     /// lock against other nodes, unless the node has a permanent one.
     pub replacing: Mutex<Option<FileLock>>,
-    /// Whether the last `SHUTDOWN` wants a snapshot. It overrides the settings for signals.
-    pub saves_at_shutdown: Mutex<Option<bool>>,
-    /// Whether it had the option `NOW`.
-    pub is_shutdown_urgent: AtomicBool,
     /// Whether a stop waits for the running save.
     pub is_stop_waiting: AtomicBool,
-    /// See [`Engine::stop_time_left`](crate::Engine::stop_time_left).
-    pub(crate) stop_deadline: OnceLock<Instant>,
     /// Whether the last snapshot has to be written even if no key has changed, since the records of a feature or the offset
     /// of the stream have.
     pub has_new_records: AtomicBool,
@@ -165,10 +159,7 @@ impl SnapshotSaver {
             schedule: SnapshotSchedule::default(),
             flushes: AtomicU64::new(0),
             replacing: Mutex::new(None),
-            saves_at_shutdown: Mutex::new(None),
-            is_shutdown_urgent: AtomicBool::new(false),
             is_stop_waiting: AtomicBool::new(false),
-            stop_deadline: OnceLock::new(),
             has_new_records: AtomicBool::new(false),
             is_noted_as_synced: AtomicBool::new(false),
         }
@@ -217,6 +208,12 @@ impl SnapshotSaver {
     pub fn lacks_imports(&self) -> bool {
         let state = self.state.lock();
         state.changes < state.changes_at_import
+    }
+
+    /// Whether this run has written a snapshot that lacks nothing at this change count.
+    pub fn has_everything(&self, changes: u64) -> bool {
+        let status = self.status(changes);
+        status.count > 0 && status.changes == 0 && status.failed.is_none() && !self.has_new_records.load(Relaxed)
     }
 
     /// Marks the data up to this change count as saved, after it was loaded.

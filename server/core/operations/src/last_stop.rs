@@ -25,9 +25,20 @@ pub enum LastStop {
     Unclean,
     /// The node has crashed as a primary whose append-only file has all acknowledged writes.
     Synced,
-    Primary,
+    /// The node has stopped as a primary with all its writes, in this epoch of its shard; 0 if that is unknown.
+    Primary(u64),
     /// The node had the stream of its shard to the end of this epoch.
     Replica(u64),
+}
+
+impl LastStop {
+    /// What can be said about the files of a node that has stopped and saved. `epoch` is that of its position.
+    pub fn of(engine: &Engine, epoch: u64) -> Option<LastStop> {
+        match (engine.replication.completeness(), engine.replication.final_epoch()) {
+            (Completeness::Complete, _) => Some(LastStop::Primary(epoch)),
+            (_, epoch) => epoch.map(LastStop::Replica),
+        }
+    }
 }
 
 /// Reads the record and ends its validity. `newest` is the file with the last writes that the node loads.
@@ -43,7 +54,10 @@ pub fn take(engine: &Engine, newest: Option<&Path>) -> LastStop {
         ["running", "synced", folder] if folder_id(engine).is_some_and(|own| folder.parse() == Ok(own)) => {
             LastStop::Synced
         }
-        ["saved", file, "primary"] if is_of_file(file) => LastStop::Primary,
+        ["saved", file, "primary"] if is_of_file(file) => LastStop::Primary(0),
+        ["saved", file, "primary", epoch] if is_of_file(file) => {
+            epoch.parse().map_or(LastStop::Unclean, LastStop::Primary)
+        }
         ["saved", file, "replica", epoch] if is_of_file(file) => {
             epoch.parse().map_or(LastStop::Unclean, LastStop::Replica)
         }
@@ -85,14 +99,15 @@ fn syncs_each_write(engine: &Engine) -> bool {
     engine.settings.appendonly() && engine.settings.appendfsync() == AppendSync::Always && !engine.store.is_replica()
 }
 
-/// Writes the record after the node has stopped and saved. `newest` is the file that has the last write.
-pub fn record(engine: &Engine, newest: &Path) {
+/// Writes the record after the node has stopped and saved. `newest` is the file that has the last write, and `epoch` that of the
+/// node's position.
+pub fn record(engine: &Engine, newest: &Path, epoch: u64) {
     if !engine.cluster.is_on() && engine.store.databases_with_guards().is_empty() || engine.loading.is_on() {
         return;
     }
-    let role = match (engine.replication.completeness(), engine.replication.final_epoch()) {
-        (Completeness::Complete, _) => "primary".to_owned(),
-        (_, Some(epoch)) => format!("replica {epoch}"),
+    let role = match LastStop::of(engine, epoch) {
+        Some(LastStop::Primary(epoch)) => format!("primary {epoch}"),
+        Some(LastStop::Replica(epoch)) => format!("replica {epoch}"),
         _ => return,
     };
     let Ok(file) = fingerprint(newest) else { return };

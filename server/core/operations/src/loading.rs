@@ -34,6 +34,8 @@ pub struct LoadSummary {
     pub keeps_expired: bool,
     /// The snapshot's position in the replication stream, if it contains one.
     pub place: Option<StreamPosition>,
+    /// Its statement of the shard that the keys belong to; may be empty.
+    pub provenance: Vec<u8>,
     /// When the snapshot was started, in seconds since 1970, if it says so.
     pub made_s: Option<u64>,
     pub keys: u64,
@@ -144,6 +146,7 @@ fn load_into(
     loaded.left_out = loader.left_out;
     loaded.place = loader.place();
     loaded.made_s = loader.made_s;
+    loaded.provenance = loader.provenance;
     result
 }
 
@@ -213,6 +216,8 @@ pub struct SnapshotLoader {
     /// Whether the filters of guards are ordinary keys in the file, as an earlier version wrote it. They stay visible
     /// until the next start, for scripts that copy them by their names.
     lists_guards: bool,
+    /// See [`LoadSummary::provenance`].
+    pub provenance: Vec<u8>,
     /// Whether the commands after it are those of a Valkey primary.
     pub precedes_valkey_stream: bool,
     /// Up to which number the file's first hint on its keys is believed.
@@ -243,6 +248,7 @@ impl SnapshotLoader {
             metadata,
             findings,
             lists_guards: true,
+            provenance: Vec::new(),
             precedes_valkey_stream: false,
             expected_keys_max: 0,
             changes: None,
@@ -470,6 +476,7 @@ impl SnapshotLoader {
             b"repl-offset" => self.offset = text.parse().ok(),
             b"repl-stream-db" => self.db = text.parse().ok(),
             _ if name == crate::snapshot::AUX_VALKEY_STREAM.as_bytes() => self.precedes_valkey_stream = true,
+            _ if name == crate::snapshot::AUX_PROVENANCE.as_bytes() => self.provenance = value.to_vec(),
             _ if name == AUX_HIDDEN_GUARDS.as_bytes() => self.lists_guards = false,
             _ => self.metadata.note(name, value),
         }

@@ -43,9 +43,7 @@ fn push(engine: &Engine, client: &Client, message: &[u8]) {
 /// Asks clients that do not know the cluster to connect again, as this node is stopping. Returns how many there are.
 pub fn announce_departure(engine: &Engine) -> usize {
     let view = engine.cluster.view();
-    let peers = engine.cluster.peers();
-    let is_online = |id: &Id| peers.get(id).is_none_or(|peer| peer.health == Health::Online);
-    if !view.topology.nodes().iter().any(|(id, node)| node.shard.is_some() && *id != view.me && is_online(id)) {
+    if !has_other_data_nodes(engine, &view) {
         return 0;
     }
     let mut clients = engine.clients.all();
@@ -54,6 +52,13 @@ pub fn announce_departure(engine: &Engine) -> usize {
         push(engine, client, &moving(view.topology.epoch()));
     }
     clients.len()
+}
+
+/// Whether clients could connect to another node that holds data.
+pub(super) fn has_other_data_nodes(engine: &Engine, view: &ClusterView) -> bool {
+    let peers = engine.cluster.peers();
+    let is_online = |id: &Id| peers.get(id).is_none_or(|peer| peer.health == Health::Online);
+    view.topology.nodes().iter().any(|(id, node)| node.shard.is_some() && *id != view.me && is_online(id))
 }
 
 /// Whether a client reconnects when asked to. Cluster clients stay until the topology redirects them.

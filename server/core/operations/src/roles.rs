@@ -1,6 +1,7 @@
 //! Changes of the node's role: following another primary, and becoming one.
 
 use crate::{guards, last_stop};
+use larder_cluster::node_state::CopyPosition;
 use larder_engine::Engine;
 use larder_engine::clients::UnblockReason;
 use larder_engine::feature::NodeEvent;
@@ -65,29 +66,22 @@ pub fn settle_data(engine: &Engine) {
     engine.replication.set_completeness(Completeness::Complete);
 }
 
-/// The offset up to which the node has the stream's data; `None` while it is loading.
-pub fn held_offset(engine: &Engine) -> Option<u64> {
-    /// Ahead of every stream.
-    const LATEST: u64 = 1 << 62;
-    if engine.replication.completeness() == Completeness::Corrected && !engine.loading.is_on() {
-        // Only the marks of the former primary have all changes, so its data beats any that a replica has saved.
-        // Its kept keys are those of its snapshot, as in Redis Cluster.
-        let view = engine.cluster.view();
-        if view.is_outdated || view.topology.node(view.me).is_none() {
-            return None;
+/// How far the node's copy of its shard reaches.
+pub fn position(engine: &Engine) -> CopyPosition {
+    let (replication, view) = (&engine.replication, engine.cluster.view());
+    let (written_in, offset) = match replication.provenance() {
+        Provenance::Discarded => return CopyPosition::default(),
+        Provenance::Shard(written) if view.topology.cluster() == Some(written.cluster) => {
+            (written.epoch, replication.offset())
         }
-        if view.is_primary {
-            return Some(LATEST);
-        }
+        Provenance::Shard(_) | Provenance::Unknown => (0, replication.offset()),
+    };
+    if let Some(epoch) = replication.final_epoch().filter(|epoch| *epoch >= written_in) {
+        return CopyPosition { epoch, is_final: true, offset };
     }
-    (!engine.loading.is_on()).then(|| match engine.replication.provenance() {
-        Provenance::Discarded => 0,
-        Provenance::Unknown | Provenance::Shard(_) => engine.replication.offset(),
-    })
-}
-
-/// The epoch of its shard in which the node's stream was last written, if the stream says so.
-pub fn stream_epoch(engine: &Engine) -> Option<u64> {
-    let Provenance::Shard(written) = engine.replication.provenance() else { return None };
-    (engine.cluster.view().topology.cluster() == Some(written.cluster)).then_some(written.epoch)
+    // Only the marks of the former primary have all changes, so its data beats any that a replica has saved. Its kept keys
+    // are those of its snapshot, as in Redis Cluster.
+    let is_corrected = view.is_primary && replication.completeness() == Completeness::Corrected;
+    let epoch = view.own_shard().filter(|_| is_corrected).map_or(written_in, |shard| shard.epoch);
+    CopyPosition { epoch, is_final: false, offset }
 }

@@ -13,6 +13,7 @@ use crate::aof;
 use crate::snapshot::{self, SnapshotTarget, StartSnapshot, StartedSnapshot, write_snapshot};
 use crate::warm::marks::{self, MarkedFile};
 use larder_engine::Engine;
+use larder_engine::replication::Provenance;
 use larder_engine::saving::{DiskProblem, SaveError, SaveInProgress};
 use larder_observe::process;
 use larder_persist::rdb::RdbVersion;
@@ -50,20 +51,22 @@ pub fn save(engine: &Engine) -> Result<Result<(), SaveError>, SaveInProgress> {
     Ok(run_save(engine, |begin| begin()).0)
 }
 
-/// Like [`save`], for a caller outside the barrier that is about to stop the node. Other commands continue,
-/// except for long scripts.
+/// Like [`save`], for a caller outside the barrier that stops the node. It waits for other snapshots, which may lack the last
+/// writes.
 ///
 /// # Errors
 ///
-/// As for [`save`].
-pub fn save_before_shutdown(engine: &Engine) -> Result<Result<(), SaveError>, SaveInProgress> {
-    engine.saves.begin()?;
-    engine.scripts.set_stopping(true);
+/// Why writing failed.
+pub fn save_for_stop(engine: &Engine) -> Result<(), SaveError> {
+    tracing::info!("saving before the node stops");
     engine.saves.is_stop_waiting.store(true, Relaxed);
+    while engine.saves.begin().is_err() {
+        std::thread::sleep(snapshot::BUSY_PAUSE);
+    }
+    engine.saves.has_new_records.store(false, Relaxed);
     let saved = run_save(engine, |begin| snapshot::begin_when_free(engine, begin)).0;
     engine.saves.is_stop_waiting.store(false, Relaxed);
-    engine.scripts.set_stopping(engine.is_stopping());
-    Ok(saved)
+    saved
 }
 
 /// Starts a snapshot in the background.
@@ -145,32 +148,23 @@ pub fn write_refusal(engine: &Engine) -> Option<ErrorReply> {
     })
 }
 
-/// Whether to write a snapshot at shutdown, according to the values of a setting `shutdown-on-…`. An earlier `SHUTDOWN`
-/// takes precedence.
-pub fn saves_on(engine: &Engine, signal: &[&str]) -> bool {
-    let configured = signal.contains(&"save") || !signal.contains(&"nosave") && !engine.settings.save().is_empty();
-    engine.saves.saves_at_shutdown.lock().unwrap_or(configured)
-}
-
-/// Writes a last snapshot after all connections and workers have ended, if that was requested and there are
-/// changes.
+/// Waits for the snapshots of a node whose connections and workers have ended. If one `is_wanted`, it writes what the file lacks.
 ///
 /// # Errors
 ///
 /// Why writing failed.
-pub fn save_last(engine: &Engine) -> Result<(), SaveError> {
-    // A snapshot that is still running may lack the last commands.
+pub fn save_last(engine: &Engine, is_wanted: bool) -> Result<(), SaveError> {
     while engine.saves.is_running() || engine.saves.schedule.is_writing() || engine.store.has_snapshot() {
-        std::thread::sleep(Duration::from_millis(5));
+        std::thread::sleep(snapshot::BUSY_PAUSE);
     }
-    let status = engine.saves.status(engine.change_count());
-    let is_wanted = engine.saves.saves_at_shutdown.lock().unwrap_or(engine.saves_last());
-    let is_saved = status.changes == 0 && status.failed.is_none() && !engine.saves.has_new_records.load(Relaxed);
-    if !is_wanted || engine.loading.is_on() || is_saved {
+    if !is_wanted || engine.loading.is_on() {
         return Ok(());
     }
-    tracing::info!("saving before the node stops");
-    save(engine).unwrap_or(Ok(()))
+    if engine.replication.provenance() == Provenance::Discarded {
+        // The node has handed everything over. This works on a full disk, too.
+        return flush::empty_snapshot(engine).map_err(SaveError::File);
+    }
+    if engine.saves.has_everything(engine.change_count()) { Ok(()) } else { save_for_stop(engine) }
 }
 
 /// Starts a snapshot if the schedule, a save point or a slot move asks for one. Called about once a second.

@@ -7,7 +7,7 @@ use larder_cluster::topology::TopologyChange;
 use larder_config::{AppendSync, Durability};
 use larder_engine::Engine;
 use larder_engine::clients::WriteHold;
-use larder_engine::cluster::{ClusterView, Health};
+use larder_engine::cluster::ClusterView;
 use larder_engine::feature::NodeEvent;
 use larder_engine::replication::{Completeness, Provenance, QuorumRule, ShardEpoch};
 
@@ -27,11 +27,15 @@ pub struct ShardRole {
     /// The epoch of the shard in the last topology, and whether the node was in sync then.
     epoch: Option<u64>,
     was_in_sync: bool,
+    /// The epoch in which the shard had stopped then.
+    stopped_in: Option<u64>,
     in_sync_tracker: InSyncTracker,
     /// The epoch in which the node hands its shard over, and whether it has already given up that epoch.
     handing_over: Option<(u64, bool)>,
     /// The end of the stream after the hand-over's last request for acknowledgements.
     acks_requested_at: Option<u64>,
+    /// The successor that has to catch up, and what it had acknowledged when it was named.
+    first_ack: Option<(Id, u64)>,
 }
 
 /// The next step of a handover.
@@ -51,20 +55,7 @@ impl ShardRole {
 
     /// Takes the role that the topology assigns. The caller holds the barrier.
     pub fn apply(&mut self, engine: &Engine, view: &ClusterView) {
-        if view.shard != self.shard {
-            let is_own = self.shard.is_none() && std::mem::take(&mut self.keeps_data);
-            self.shard = view.shard;
-            if !is_own {
-                // The data belongs to slots that other shards have now.
-                discard_data(engine);
-            }
-        }
-        let is_registered = !view.is_outdated && view.topology.node(view.me).is_some();
-        let is_free = is_registered && view.shard.is_none() && !view.topology.shards().is_empty();
-        // A node that returns without a shard has given its slots away, whatever its files say.
-        if is_free && std::mem::take(&mut self.keeps_data) || has_foreign_data(engine, view) {
-            discard_data(engine);
-        }
+        self.discard_if_moved(engine, view);
         if self.handing_over.is_some_and(|(epoch, _)| view.own_shard().map(|shard| shard.epoch) != Some(epoch)) {
             engine.cluster.set_handed_over(engine.clock.steady_ms());
             self.end_hand_over(engine);
@@ -84,6 +75,7 @@ impl ShardRole {
             engine.replication.set_completeness(Completeness::Complete);
         }
         self.epoch = view.own_shard().map(|shard| shard.epoch);
+        self.stopped_in = view.own_shard().and_then(|shard| shard.stopped_in);
         self.was_in_sync = view.own_shard().is_some_and(|shard| shard.in_sync.contains(&view.me));
         if roles::switch_role(engine, target.clone()) {
             former_primary.into_iter().for_each(|id| engine.replication.set_former_primary(id));
@@ -96,37 +88,36 @@ impl ShardRole {
         }
         apply_lead(engine, view);
         roles::settle_data(engine);
+        if engine.clients.holds_writes_for(WriteHold::StreamEnd) && !engine.replication.has_ended() {
+            engine.clients.hold_writes(WriteHold::StreamEnd, false);
+        }
+    }
+
+    /// Discards the data if it belongs to slots that other shards have now.
+    fn discard_if_moved(&mut self, engine: &Engine, view: &ClusterView) {
+        let is_member = view.topology.node(view.me).is_some();
+        let before = std::mem::replace(&mut self.shard, view.shard);
+        if before.is_some() && before != view.shard {
+            let was_removed_with_data = !is_member && self.primary_id.is_none();
+            if was_removed_with_data || view.topology.has_abandoned_data(view.me) {
+                return set_data_aside(engine);
+            }
+            return discard_data(engine);
+        }
+        let is_free = is_member && !view.is_outdated && view.shard.is_none() && !view.topology.shards().is_empty();
+        if before != view.shard && !std::mem::take(&mut self.keeps_data) {
+            discard_data(engine);
+        } else if is_free && std::mem::take(&mut self.keeps_data) || has_foreign_data(engine, view) {
+            // The node has lost its slots while it was away, whatever its files say.
+            set_data_aside(engine);
+        }
     }
 
     /// Whether this replica has all writes that its primary has acknowledged, as that has stopped or handed over.
     fn has_all_writes(&self, engine: &Engine) -> bool {
         let Some(epoch) = self.epoch else { return false };
         let has_waited = engine.cluster.is_released(epoch) || engine.settings.durability() == Durability::Quorum;
-        has_waited && self.was_in_sync || engine.replication.final_epoch() == Some(epoch)
-    }
-
-    /// The change by which a restarted node takes its shard, if it has saved all writes and the members that the cluster
-    /// counts on stay away.
-    pub fn claim_shard(&self, engine: &Engine, view: &ClusterView) -> Option<TopologyChange> {
-        let shard =
-            view.own_shard().filter(|shard| !shard.has_complete_copy(view.me) && !shard.lacks_complete_copy())?;
-        let has_all_writes = if view.is_primary {
-            engine.replication.completeness() == Completeness::Complete
-        } else {
-            engine.replication.final_epoch() == Some(shard.epoch)
-        };
-        let peers = engine.cluster.peers();
-        let is_away = |id: Id| peers.get(&id).is_some_and(|peer| peer.health == Health::Failed);
-        let is_due = has_all_writes
-            && !engine.loading.is_on()
-            && !engine.cluster.is_leaving()
-            && shard.members().filter(|id| shard.has_complete_copy(*id)).all(is_away);
-        is_due.then_some(TopologyChange::Promote {
-            shard: view.shard?,
-            epoch: shard.epoch,
-            node: view.me,
-            forced: true,
-        })
+        has_waited && self.was_in_sync || engine.replication.final_epoch() == self.stopped_in.or(self.epoch)
     }
 
     /// Discards the keys of a shard that the cluster has abandoned, in memory and on disk. Returns the change that lets the
@@ -139,25 +130,17 @@ impl ShardRole {
         let data_epoch = view.topology.node(view.me)?.data_epoch;
         if self.discarded_epoch.replace(data_epoch) != Some(data_epoch) {
             self.keeps_data = false;
-            let emptied = engine.barrier.run_exclusive(|| {
-                discard_data(engine);
-                saving::flush::empty_snapshot(engine)
-            });
+            engine.barrier.run_exclusive(|| set_data_aside(engine));
             tracing::warn!(
                 "this node discarded its keys, as other shards have taken over its slots (cluster-abandon-after)"
             );
-            if let Err(failure) = emptied {
-                tracing::error!(
-                    "the discarded keys may return at the next start; repair this, and run SAVE: {failure}"
-                );
-            }
         }
         Some(TopologyChange::DiscardData { node: view.me, data_epoch })
     }
 
     /// Hands the shard over to a replica, if `to` names one.
     ///
-    /// Writes are held until the replica has them all. Then the node gives up its epoch, and all commands wait for the
+    /// Writes are held until the replica has them all, and is in sync. Then the node gives up its epoch, and all commands wait for the
     /// next one. That epoch promotes the replica, or this node again if the replica is no longer available.
     pub fn hand_over(&mut self, engine: &Engine, view: &ClusterView, to: Option<Id>) -> Option<HandoverStep> {
         let shard = view.own_shard().filter(|_| view.is_primary);
@@ -169,7 +152,8 @@ impl ShardRole {
         if self.handing_over.is_some_and(|(of, _)| of != epoch) {
             self.end_hand_over(engine);
         }
-        let to = to.filter(|to| shard.in_sync.contains(to) && *to != view.me);
+        let is_in_sync = |to: &Id| shard.in_sync.contains(to);
+        let to = to.filter(|to| *to != view.me && (is_in_sync(to) || self.is_catching_up(engine, *to)));
         // This node may leave the shard next, and its files would be the only ones with the data.
         let to = to.filter(|to| self.handing_over.is_some() || !engine.replication.lacks_aof_base(*to));
         let has_given_up = self.handing_over.is_some_and(|(_, has_given_up)| has_given_up);
@@ -189,6 +173,9 @@ impl ShardRole {
                 });
                 notifications::announce_handover(engine, epoch);
                 tracing::info!(%to, "handing the shard over");
+                if !is_in_sync(&to) {
+                    tracing::warn!("writes wait until a replica has caught up, before this node stops");
+                }
             }
             let end = engine.replication.offset();
             if !engine.replication.cluster_replicas().iter().any(|one| one.node == to && one.acked >= end) {
@@ -199,19 +186,26 @@ impl ShardRole {
                 }
                 return None;
             }
+            if !is_in_sync(&to) {
+                return None;
+            }
             self.handing_over = Some((epoch, true));
             engine.cluster.set_handing_over(true);
         }
-        let change = TopologyChange::Promote { shard: id, epoch, node: to.unwrap_or(view.me), forced: false };
-        Some(HandoverStep { epoch, change })
+        let node = to.filter(is_in_sync).unwrap_or(view.me);
+        Some(HandoverStep { epoch, change: TopologyChange::Promote { shard: id, epoch, node, forced: false } })
     }
 
-    /// The replica to promote if this node stops: of those in sync, the one with the highest offset.
-    pub fn next_primary(&self, engine: &Engine, view: &ClusterView) -> Option<Id> {
-        let shard = view.own_shard().filter(|_| view.is_primary)?;
-        let following = engine.replication.cluster_replicas();
-        let fit = following.iter().filter(|one| shard.in_sync.contains(&one.node));
-        fit.max_by_key(|one| one.acked).map(|one| one.node)
+    /// Whether this node stops, and a replica that is out of sync has made progress since it was named as the successor. Under
+    /// load it would stay behind unless writes are held. One that hangs delays no write.
+    fn is_catching_up(&mut self, engine: &Engine, to: Id) -> bool {
+        let replicas = engine.replication.cluster_replicas();
+        let Some(replica) = replicas.iter().find(|one| one.node == to && engine.cluster.is_leaving()) else {
+            self.first_ack = None;
+            return false;
+        };
+        self.first_ack.take_if(|(named, _)| *named != to);
+        replica.acked > self.first_ack.get_or_insert((to, replica.acked)).1
     }
 
     fn end_hand_over(&mut self, engine: &Engine) {
@@ -248,6 +242,30 @@ fn discard_data(engine: &Engine) {
     engine.replication.discard_stream(&engine.store);
 }
 
+/// Like [`discard_data`], for keys that no other node may have. Their snapshot gets another name.
+fn set_data_aside(engine: &Engine) {
+    discard_data(engine);
+    // A snapshot that is being loaded is set aside afterwards.
+    if !engine.replication.is_replaying() {
+        set_snapshot_aside(engine);
+    }
+}
+
+fn set_snapshot_aside(engine: &Engine) {
+    match saving::flush::set_snapshot_aside(engine) {
+        Ok(None) => {}
+        Ok(Some(path)) => tracing::warn!(
+            "other nodes have this node's slots now, so its snapshot is set aside. If the cluster has lost these keys, \
+             restore those that cannot be loaded again: larder restore --kept --at 127.0.0.1:{} {}",
+            engine.ports.announced(),
+            path.display()
+        ),
+        Err(failure) => {
+            tracing::error!("the discarded keys may return at the next start; repair this, and run SAVE: {failure}");
+        }
+    }
+}
+
 /// Whether the node's data belongs to a shard that it has left, as that of its files may.
 fn has_foreign_data(engine: &Engine, view: &ClusterView) -> bool {
     let Provenance::Shard(written) = engine.replication.provenance() else { return false };
@@ -276,6 +294,7 @@ pub fn discard_foreign_data(engine: &Engine) {
         let view = engine.cluster.view();
         if engine.replication.has_discarded() || has_foreign_data(engine, &view) {
             discard_data(engine);
+            set_snapshot_aside(engine);
             apply_lead(engine, &view);
         }
     });

@@ -7,7 +7,9 @@ mod tests;
 use larder_base::cache_meta::CacheMeta;
 use larder_base::stamp::Version;
 use larder_engine::Engine;
+use larder_engine::cluster::{ClusterView, SlotState};
 use larder_store::{AccessContext, AccessHistory, CacheEntry, ExpiryMode, Key, KeyLabels, LockedKeys};
+use larder_wire::slot::{SLOTS, Slot};
 pub use shared_value::{Piece, PieceSink, SharedValue};
 
 /// How many keys to look up at a time while clearing a slot.
@@ -99,4 +101,31 @@ pub fn delete_some_in_slot(engine: &Engine, slot: u16) -> bool {
         }
     });
     !names.is_empty()
+}
+
+/// Whether the keys of a slot belong to another shard, or were given up. If an operator has left the slot without an owner,
+/// it may be given back to this one. The first shard of a cluster may have loaded keys before it gets their slots.
+pub fn is_foreign(view: &ClusterView, slot: u16) -> bool {
+    match view.slot_state(slot) {
+        SlotState::Elsewhere => true,
+        SlotState::Unassigned => {
+            let is_founding = view.slot_ranges().is_empty() && view.topology.given_up_at() == 0;
+            !is_founding && !Slot::new(slot).is_some_and(|slot| view.topology.manual_slots().contains(slot))
+        }
+        SlotState::Here | SlotState::Migrating | SlotState::Importing => false,
+    }
+}
+
+/// Whether the node is a primary with keys in slots that were given up, and have no owner yet. The caller holds no stripe.
+pub fn has_stray_keys(engine: &Engine, view: &ClusterView) -> bool {
+    let owned: usize = view.slot_ranges().iter().map(|range| usize::from(range.last - range.first) + 1).sum();
+    if !view.is_primary || view.topology.given_up_at() == 0 || owned == usize::from(SLOTS) {
+        return false;
+    }
+    let context = context_with_expired_keys(engine);
+    let has_keys = |slot: u16| {
+        let databases = engine.store.databases_in_slot(slot);
+        databases.into_iter().any(|db| !engine.store.some_keys_in_slot(db, slot, 1, context).is_empty())
+    };
+    (0..SLOTS).any(|slot| view.slot_state(slot) == SlotState::Unassigned && is_foreign(view, slot) && has_keys(slot))
 }

@@ -3,7 +3,7 @@
 use crate::rules;
 use larder_engine::Engine;
 use larder_engine::feature::{NodeEvent, RecordPlace};
-use larder_engine::replication::StreamPosition;
+use larder_engine::replication::{Provenance, StreamPosition};
 use larder_engine::saving::SnapshotOutrun;
 use larder_persist::rdb::RdbVersion;
 use larder_persist::rdb::file_write::{
@@ -25,12 +25,12 @@ const PENDING_SHARE: usize = 4;
 const PENDING_BYTES_MIN: usize = 64 << 20;
 
 /// How often to check whether another snapshot has ended.
-const BUSY_PAUSE: Duration = Duration::from_millis(20);
+pub(crate) const BUSY_PAUSE: Duration = Duration::from_millis(20);
 
 /// The function that starts a snapshot.
-pub(super) type StartSnapshot<'a, 'b> = &'b mut dyn FnMut() -> Option<StartedSnapshot<'a>>;
+pub type StartSnapshot<'a, 'b> = &'b mut dyn FnMut() -> Option<StartedSnapshot<'a>>;
 
-pub(super) struct StartedSnapshot<'a> {
+pub struct StartedSnapshot<'a> {
     pub snapshot: Snapshot<'a>,
     pub form: SnapshotFormat,
     /// The change count at that time.
@@ -38,7 +38,7 @@ pub(super) struct StartedSnapshot<'a> {
 }
 
 /// Where a snapshot goes.
-pub(super) enum SnapshotTarget {
+pub enum SnapshotTarget {
     /// Writers that outrun the disk wait for it.
     File,
     /// No client waits for a slow link. These keys go ahead of all others.
@@ -46,7 +46,11 @@ pub(super) enum SnapshotTarget {
 }
 
 /// Writes a file except for its end. Returns the change count when the snapshot started.
-pub(super) fn write_snapshot<'a>(
+///
+/// # Errors
+///
+/// See [`send`].
+pub fn write_snapshot<'a>(
     engine: &'a Engine,
     version: RdbVersion,
     target: SnapshotTarget,
@@ -224,6 +228,9 @@ pub(super) fn start_snapshot<'a>(
         let status = [("repl-id", id), ("repl-offset", offset.to_string())];
         db.into_iter().chain(status).for_each(|(name, value)| file_write::push_aux(out, name, &value));
     }
+    if let provenance @ Provenance::Shard(_) = engine.replication.provenance() {
+        file_write::push_aux(out, AUX_PROVENANCE, provenance.statement());
+    }
     rules::push_to_snapshot(engine, out);
     push_libraries(engine, out);
     engine.export_records(RecordPlace::SnapshotStart, |record| push_record(out, record));
@@ -233,6 +240,9 @@ pub(super) fn start_snapshot<'a>(
     }
     Some(StartedSnapshot { snapshot, form, changes: engine.change_count() })
 }
+
+/// The field that names the shard of a cluster node's keys, and the epoch in which they were last written.
+pub(crate) const AUX_PROVENANCE: &str = "larder-provenance";
 
 /// The header field of a base that is followed by the commands of a Valkey primary.
 pub(crate) const AUX_VALKEY_STREAM: &str = "larder-valkey-stream";

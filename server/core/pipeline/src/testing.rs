@@ -9,14 +9,16 @@ use larder_config::checked::SettingValues;
 use larder_config::{Config, HostResources, LiveSettings, RawConfig, table};
 use larder_engine::barrier::BarrierPass;
 use larder_engine::clients::Client;
+use larder_engine::clock::Clock;
 pub use larder_engine::clock::testing::TestClock;
+use larder_engine::cluster::Cluster;
 use larder_engine::context::Wait;
 use larder_engine::feature::Features;
 use larder_engine::replication::ReplicaInfo;
 use larder_engine::session::{Session, SessionKind};
 use larder_engine::tls::NodeTls;
 use larder_engine::{Engine, EngineParts};
-use larder_operations::{roles, settings, topology, writes};
+use larder_operations::{life, roles, settings, topology, writes};
 use larder_request::reply::Reply;
 use larder_request::words::Span;
 use larder_store::hash::KeyHasher;
@@ -189,6 +191,13 @@ impl TestClient {
         settings::apply(&self.node);
     }
 
+    /// Carries out the stop that a standalone node was asked for, until it closes or serves again.
+    pub fn carry_out_stop(&self) {
+        while life::step(&self.node) {
+            life::finish_save(&self.node, life::save(&self.node));
+        }
+    }
+
     /// Switches to RESP3 (3) or RESP2 (2).
     pub fn set_protocol(&mut self, protocol: u8) {
         self.reply.set_protocol(protocol);
@@ -351,19 +360,39 @@ pub fn facts(number: u8) -> NodeFacts {
     NodeFacts { address, incarnation: 1, is_witness: number == 5, weight: 100, zone: "a".into(), client_ports: None }
 }
 
+/// A cluster node that has just started, for a simulation.
+pub fn cluster_node(clock: Arc<dyn Clock>, id: Id, incarnation: u64, settings: &[(&str, &str)]) -> Arc<Engine> {
+    let mut engine = engine(clock.clone(), StoreOptions::default(), settings, Some(id), Features::default());
+    engine.cluster = Cluster::with_incarnation(Some(id), incarnation, clock);
+    let engine = Arc::new(engine);
+    writes::listen(&engine);
+    settings::apply(&engine);
+    engine
+}
+
 fn node(
     options: StoreOptions,
     settings: &[(&str, &str)],
     cluster_id: Option<Id>,
     features: Features,
 ) -> (Arc<Engine>, Arc<TestClock>) {
-    let workers = settings.iter().find(|(name, _)| *name == "workers").map_or(1, |(_, n)| n.parse().expect("a number"));
     let clock = Arc::new(TestClock::default());
+    (Arc::new(engine(clock.clone(), options, settings, cluster_id, features)), clock)
+}
+
+fn engine(
+    clock: Arc<dyn Clock>,
+    options: StoreOptions,
+    settings: &[(&str, &str)],
+    cluster_id: Option<Id>,
+    features: Features,
+) -> Engine {
+    let workers = settings.iter().find(|(name, _)| *name == "workers").map_or(1, |(_, n)| n.parse().expect("a number"));
     let store = Store::with_hasher(options, KeyHasher::seeded(1));
     let live = Arc::new(live(options, settings));
     let parts = EngineParts {
         tls: NodeTls::default(),
-        clock: clock.clone(),
+        clock,
         features,
         commands: larder_commands::table::CATALOG,
         store,
@@ -375,7 +404,7 @@ fn node(
         room: Box::new(|clients| clients),
         pause_slot_moves: Box::new(|_| Ok(())),
     };
-    (Arc::new(Engine::new(parts)), clock)
+    Engine::new(parts)
 }
 
 /// Live settings that match the options of the store.

@@ -3,7 +3,6 @@
 //! The bus thread waits for the disk and for the barrier. This one never does, so a primary keeps its lease, and a replica
 //! its promises, while their control planes are stalled.
 
-use super::abandonment::abandon_delay;
 use super::link::{self, DialTarget, LinkDirection, LinkEvent, LinkSetup};
 use super::{REDIAL_DELAY, random};
 use crate::net::acceptor::Acceptor;
@@ -11,6 +10,7 @@ use larder_cluster::bus::{Message, PeerIdentity};
 use larder_cluster::id::Id;
 use larder_cluster::shard_lease::{LENGTH_MAX, LeaseMessage, PrimaryContact, QuietShards, ShardLeases};
 use larder_engine::Engine;
+use larder_operations::member::abandon_delay;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;

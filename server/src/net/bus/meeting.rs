@@ -14,7 +14,7 @@ use larder_cluster::meeting::{Invitation, MeetingStep, Meetings, OwnPosition};
 use larder_cluster::slot_ranges::SlotRanges;
 use larder_cluster::topology::TopologyChange;
 use larder_engine::cluster::ClusterRequest;
-use larder_operations::shard_role::ShardRole;
+use larder_operations::member::Member;
 use larder_operations::topology;
 use new_addresses::NewAddresses;
 use std::time::Duration;
@@ -338,7 +338,7 @@ impl Bus {
         self.identity = identity;
         self.membership = MembershipState::Joining(Box::new(next));
         self.close_links();
-        self.shard_role = ShardRole::new(keeps_data);
+        self.member = Member::new(keeps_data);
         self.engine.cluster.forget_manual_state();
         (self.operator.is_switching, self.operator.is_abandoned, self.operator.gives_slots_up) = (true, false, false);
     }

@@ -54,7 +54,7 @@ impl Founder {
         let now = self.bus.now();
         let MembershipState::Joined(control) = &mut self.bus.membership else { panic!("it has founded a cluster") };
         let has_joined = (0..1000).any(|ticks| {
-            control.tick(now + TICK * ticks, Some(0), PrimaryContact::default());
+            control.tick(now + TICK * ticks, Default::default(), PrimaryContact::default());
             control.step().unwrap();
             control.topology().node(id(number)).is_some()
         });

@@ -6,7 +6,6 @@
 
 use super::spool::{self, Spool};
 use larder_engine::Engine;
-use larder_operations::saving;
 use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -101,7 +100,7 @@ impl<'a> SnapshotQueue<'a> {
 
 /// Whether the disk has room for these bytes, and then for a snapshot of a node that keeps files.
 fn leaves_room_to_save(engine: &Engine, bytes: usize) -> bool {
-    let keeps_files = engine.settings.appendonly() || saving::saves_on(engine, &[]);
+    let keeps_files = engine.settings.appendonly() || !engine.settings.save().is_empty();
     let needed = bytes as u64 + if keeps_files { engine.store.used_bytes() } else { 0 };
     spool::free_bytes().is_none_or(|free| free >= needed.into())
 }

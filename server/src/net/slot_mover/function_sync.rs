@@ -5,6 +5,7 @@
 //! serve slots, when another one is reachable again, and when it moves slots away. For each library, the later
 //! [stamp](larder_engine::functions) wins.
 
+use super::host::MoveHost;
 use super::target_connection::TargetConnection;
 use super::{CONFIRM_MAX, MoveError, RETRY_DELAY, connect};
 use larder_cluster::id::Id;
@@ -13,7 +14,7 @@ use larder_engine::cluster::{ClusterView, Health};
 use larder_engine::functions::{StampedLibraries, Stamps, read_stamped};
 use larder_persist::rdb;
 use std::collections::BTreeSet;
-use std::time::Instant;
+use std::time::Duration;
 
 /// The comparisons that are left to do.
 #[derive(Default)]
@@ -24,7 +25,7 @@ pub struct FunctionSync {
     /// The primaries that were compared in this epoch.
     compared: BTreeSet<Id>,
     /// The earliest time for the next comparison.
-    retry_at: Option<Instant>,
+    retry_at: Option<Duration>,
     /// The number of merges that had changed this node's libraries at the last call.
     merges: u64,
     /// The nodes that were unreachable at the last call.
@@ -46,7 +47,7 @@ impl FunctionSync {
             // Others may lack the same change. The delay lets one that is under way arrive first.
             self.merges = merges;
             self.compared.clear();
-            self.retry_at = Some(Instant::now() + RETRY_DELAY);
+            self.retry_at = Some(engine.cluster.now() + RETRY_DELAY);
             self.is_due = is_serving;
         }
         let peers = engine.cluster.peers();
@@ -60,8 +61,8 @@ impl FunctionSync {
     }
 
     /// Compares with the other primaries that are reachable.
-    pub fn run(&mut self, engine: &Engine, view: &ClusterView) {
-        if !self.is_due || self.retry_at.is_some_and(|at| Instant::now() < at) {
+    pub fn run(&mut self, engine: &Engine, host: &dyn MoveHost, view: &ClusterView) {
+        if !self.is_due || self.retry_at.is_some_and(|at| engine.cluster.now() < at) {
             return;
         }
         let shards = view.slot_ranges().iter().filter_map(|range| view.topology.shard(range.shard));
@@ -69,11 +70,11 @@ impl FunctionSync {
         others.retain(|id| *id != view.me && !self.unreachable.contains(id));
         self.retry_at = None;
         for id in &others - &self.compared {
-            match connect(engine, view, id).and_then(|mut other| merge(engine, view, &mut other)) {
+            match connect(engine, host, view, id).and_then(|mut other| merge(engine, host, view, &mut other)) {
                 Ok(()) => drop(self.compared.insert(id)),
                 Err(why) => {
                     tracing::debug!(node = %id, "cannot compare the function libraries, retrying: {why}");
-                    self.retry_at = Some(Instant::now() + RETRY_DELAY);
+                    self.retry_at = Some(engine.cluster.now() + RETRY_DELAY);
                 }
             }
         }
@@ -85,10 +86,12 @@ impl FunctionSync {
 }
 
 /// Gives this node and another primary the later state of each library.
-pub fn merge(engine: &Engine, view: &ClusterView, other: &mut TargetConnection) -> Result<(), MoveError> {
-    if !other.has_command("FUNCTION")? {
-        return Ok(());
-    }
+pub fn merge(
+    engine: &Engine,
+    host: &dyn MoveHost,
+    view: &ClusterView,
+    other: &mut TargetConnection<'_>,
+) -> Result<(), MoveError> {
     let (record, dump) = other.function_dump()?;
     let stamps = Stamps::from_record(&record).ok_or(MoveError::InvalidLibraries)?;
     let theirs = read_stamped(&dump, stamps).map_err(|_| MoveError::InvalidLibraries)?;
@@ -98,13 +101,13 @@ pub fn merge(engine: &Engine, view: &ClusterView, other: &mut TargetConnection) 
     }
     if !theirs.later_than(&own).is_empty() {
         // This node changes its own libraries like any others, so that its replicas get them.
-        send_libraries(&mut connect(engine, view, view.me)?, &theirs)?;
+        send_libraries(&mut connect(engine, host, view, view.me)?, &theirs)?;
     }
     Ok(())
 }
 
 /// The receiver compares the stamps again, since a client may have changed a library meanwhile.
-fn send_libraries(node: &mut TargetConnection, libraries: &StampedLibraries) -> Result<(), MoveError> {
+fn send_libraries(node: &mut TargetConnection<'_>, libraries: &StampedLibraries) -> Result<(), MoveError> {
     let dump = rdb::dump_libraries(libraries.codes.values().map(|code| &**code));
     node.send(&[b"FUNCTION", b"RESTORE", &dump, &libraries.stamps.to_record()])?;
     Ok(node.wait_for_replies(CONFIRM_MAX)?)

@@ -171,7 +171,7 @@ impl OutgoingMove<'_> {
         }
         *unconfirmed = 0;
         self.connection.wait_for_replies(CONFIRM_MAX)?;
-        std::thread::sleep(PAUSE_MIN);
+        self.host.sleep(PAUSE_MIN);
         self.check()?;
         self.replay(self.engine.replication.offset())?;
         if self.tracker.is_waiting(key) { Err(Interruption::Outdated) } else { Ok(()) }
@@ -196,7 +196,7 @@ fn large_value(copy: &KeyCopy) -> Option<&SharedValue> {
 /// Replays a command on these keys at the target, or defers it.
 pub(super) fn replay_write(
     engine: &Engine,
-    connection: &mut TargetConnection,
+    connection: &mut TargetConnection<'_>,
     deferred: &mut DeferredWrites,
     command: &StreamCommand<'_>,
     keys: &[DbKey],
@@ -216,7 +216,7 @@ pub(super) fn replay_write(
 }
 
 /// Sends the present expiry of a key. Writes that are replayed later lead to the same one.
-fn send_expiry(engine: &Engine, connection: &mut TargetConnection, key: &DbKey) -> Result<(), TargetError> {
+fn send_expiry(engine: &Engine, connection: &mut TargetConnection<'_>, key: &DbKey) -> Result<(), TargetError> {
     connection.select(key.db)?;
     match slot_keys::expiry_of(engine, key.db, &key.name) {
         Some(expiry) => connection.send(&[b"PEXPIREAT", &key.name, expiry.to_string().as_bytes()]),

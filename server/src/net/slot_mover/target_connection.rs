@@ -1,14 +1,15 @@
 //! The connection to the new owner of slots. Commands are pipelined, and their replies are checked later.
 
+use super::host::{MoveHost, TargetStream};
 use larder_base::info::Info;
+use larder_engine::Engine;
 use larder_engine::cluster::NOT_IMPORTING;
-use larder_link::Dialer;
 use larder_replication::command_encoding::{push_command, push_select};
 use larder_store::DATABASES_USUAL;
-use larder_wire::connection::{Connection, Error, Options};
+use larder_wire::connection::Error;
 use larder_wire::resp::Reply;
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Commands that may be in flight.
 const PENDING_MAX: usize = 4096;
@@ -43,8 +44,9 @@ pub enum TargetError {
     NoEpoch,
 }
 
-pub struct TargetConnection {
-    connection: Connection,
+pub struct TargetConnection<'a> {
+    engine: &'a Engine,
+    stream: Box<dyn TargetStream + 'a>,
     /// The target's address as `host:port`.
     peer: String,
     out: Vec<u8>,
@@ -57,18 +59,24 @@ pub struct TargetConnection {
     used_databases: BTreeSet<usize>,
 }
 
-impl TargetConnection {
+impl<'a> TargetConnection<'a> {
     /// Connects to a node.
     ///
     /// # Errors
     ///
     /// [`TargetError::Unreachable`].
-    pub fn open(dialer: &Dialer, host: &str, port: u16) -> Result<TargetConnection, TargetError> {
+    pub fn open(
+        engine: &'a Engine,
+        from: &'a dyn MoveHost,
+        host: &str,
+        port: u16,
+    ) -> Result<TargetConnection<'a>, TargetError> {
         let peer = format!("{host}:{port}");
         let unreachable = |cause| TargetError::Unreachable { peer: peer.clone(), cause };
-        let connection = dialer.connect_blocking((host, port), Options::default()).map_err(unreachable)?;
+        let stream = from.connect(host, port).map_err(unreachable)?;
         Ok(TargetConnection {
-            connection,
+            engine,
+            stream,
             peer,
             out: Vec::new(),
             pending: 0,
@@ -92,7 +100,7 @@ impl TargetConnection {
             return Ok(());
         }
         self.wait_for_replies(READ_TIMEOUT)?;
-        match self.connection.call(&["SELECT", &db.to_string()]).map_err(TargetError::Broken)? {
+        match self.call(&[b"SELECT", db.to_string().as_bytes()], READ_TIMEOUT)? {
             Reply::Error(text) if text.starts_with(b"ERR DB index") => Err(TargetError::NoDatabase(db)),
             Reply::Error(text) => Err(TargetError::Rejected(String::from_utf8_lossy(&text).into_owned())),
             _ => {
@@ -150,7 +158,7 @@ impl TargetConnection {
         }
         if self.pending >= PENDING_MAX {
             self.flush()?;
-            self.receive_reply()?;
+            self.receive_reply(READ_TIMEOUT)?;
         }
         Ok(())
     }
@@ -161,7 +169,7 @@ impl TargetConnection {
     ///
     /// See [`TargetConnection::send`].
     pub fn flush(&mut self) -> Result<(), TargetError> {
-        self.connection.send_raw(&self.out).map_err(TargetError::Broken)?;
+        self.stream.send(&self.out).map_err(TargetError::Broken)?;
         self.out.clear();
         self.out.shrink_to(2 * SEND_BATCH_BYTES);
         Ok(())
@@ -174,13 +182,18 @@ impl TargetConnection {
     /// See [`TargetConnection::send`]. Also if it takes longer than `time`.
     pub fn wait_for_replies(&mut self, time: Duration) -> Result<(), TargetError> {
         self.flush()?;
-        let until = Instant::now() + time;
+        let until = self.engine.cluster.now() + time;
         while self.pending > 0 {
-            let left = until.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
-            self.connection.set_read_timeout(Some(left)).map_err(TargetError::Broken)?;
-            self.receive_reply()?;
+            self.receive_reply(until.saturating_sub(self.engine.cluster.now()).max(Duration::from_millis(1)))?;
         }
-        self.connection.set_read_timeout(Some(READ_TIMEOUT)).map_err(TargetError::Broken)
+        Ok(())
+    }
+
+    /// Sends a command, and returns its reply. All earlier commands must have been answered.
+    fn call(&mut self, words: &[&[u8]], within: Duration) -> Result<Reply, TargetError> {
+        push_command(&mut self.out, words.iter().copied());
+        self.flush()?;
+        self.stream.receive(within).map_err(TargetError::Broken)
     }
 
     /// Asks for the epoch of the target's topology. All earlier commands must have been answered.
@@ -189,8 +202,7 @@ impl TargetConnection {
     ///
     /// If there is no valid answer within `time`.
     pub fn topology_epoch(&mut self, time: Duration) -> Result<u64, TargetError> {
-        self.connection.set_read_timeout(Some(time)).map_err(TargetError::Broken)?;
-        let info = self.connection.call(&["CLUSTER", "INFO"]).map_err(TargetError::Broken)?;
+        let info = self.call(&[b"CLUSTER", b"INFO"], time)?;
         let info = Info::new(String::from_utf8_lossy(info.as_bytes().unwrap_or_default()));
         info.get("cluster_current_epoch").and_then(|epoch| epoch.parse().ok()).ok_or(TargetError::NoEpoch)
     }
@@ -202,7 +214,7 @@ impl TargetConnection {
     ///
     /// If the connection is broken, or the target refuses.
     pub fn function_dump(&mut self) -> Result<(Vec<u8>, Vec<u8>), TargetError> {
-        let reply = self.connection.call(&["FUNCTION", "DUMP"]).map_err(TargetError::Broken)?;
+        let reply = self.call(&[b"FUNCTION", b"DUMP"], READ_TIMEOUT)?;
         if let Reply::Error(text) = &reply {
             return Err(TargetError::Rejected(String::from_utf8_lossy(text).into_owned()));
         }
@@ -220,25 +232,15 @@ impl TargetConnection {
     /// See [`TargetConnection::wait_for_replies`].
     pub fn length(&mut self, command: &str, name: &[u8]) -> Result<u64, TargetError> {
         self.wait_for_replies(READ_TIMEOUT)?;
-        match self.connection.call(&[command.as_bytes(), name]).map_err(TargetError::Broken)? {
+        match self.call(&[command.as_bytes(), name], READ_TIMEOUT)? {
             Reply::Error(text) => Err(TargetError::Rejected(String::from_utf8_lossy(&text).into_owned())),
             reply => Ok(reply.as_int().map_or(0, i64::unsigned_abs)),
         }
     }
 
-    /// Whether the target has a command. All earlier commands must have been answered.
-    ///
-    /// # Errors
-    ///
-    /// If the connection is broken.
-    pub fn has_command(&mut self, name: &str) -> Result<bool, TargetError> {
-        let info = self.connection.call(&["COMMAND", "INFO", name]).map_err(TargetError::Broken)?;
-        Ok(matches!(info, Reply::Array(rows) if rows.iter().any(|row| matches!(row, Reply::Array(_)))))
-    }
-
     /// Reads one reply.
-    fn receive_reply(&mut self) -> Result<(), TargetError> {
-        match self.connection.receive().map_err(TargetError::Broken)? {
+    fn receive_reply(&mut self, within: Duration) -> Result<(), TargetError> {
+        match self.stream.receive(within).map_err(TargetError::Broken)? {
             Reply::Error(text) if text == NOT_IMPORTING.as_bytes() => Err(TargetError::NotImporting),
             Reply::Error(text) if text.starts_with(b"OOM ") => {
                 Err(TargetError::Full { peer: self.peer.clone(), reply: String::from_utf8_lossy(&text).into_owned() })

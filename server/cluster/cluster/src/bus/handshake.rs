@@ -18,7 +18,7 @@ use crate::id::Id;
 
 /// The version of all protocols between the nodes of a cluster. Nodes of different versions refuse each other, so any change
 /// of a message or of an internal command only has to raise it.
-pub const PROTOCOL_VERSION: u16 = 11;
+pub const PROTOCOL_VERSION: u16 = 12;
 
 /// What to do about nodes of different protocol versions.
 pub const UPGRADE_ADVICE: &str =

@@ -7,6 +7,7 @@ use crate::control_plane::HealthSummary;
 use crate::id::{Id, ShardId};
 use crate::join_request::{JoinRequest, NodeProfile};
 use crate::meeting::Invitation;
+use crate::node_state::{CopyPosition, NodeState, StopIntent};
 use crate::orchestrator::{NodeReport, ReportReply, StopImpact};
 use crate::shard_lease::{LeaseMessage, PrimaryContact, Promise, PromiseRequest, QuietShards};
 use crate::topology::{NAME_BYTES_MAX, NODES_MAX, TopologyChange, decode_change, encode_change};
@@ -35,10 +36,6 @@ pub enum Message {
     Health(HealthSummary),
     /// A request to promote this replica, either once it has all writes or `forced`.
     FailOver { number: u64, node: Id, forced: bool },
-    /// This incarnation of the sender is about to stop. The leader replies with [`Message::StopImpact`].
-    PrepareStop { incarnation: u64 },
-    /// What the cluster would lose if the sender of [`Message::PrepareStop`] stopped now.
-    StopImpact(StopImpact),
     /// An invitation. The receiver replies with [`Message::ChangeOutcome`]: `Applied` if it will join.
     Invite { number: u64, invitation: Invitation },
     /// A message for [`ShardLeases::receive`](crate::shard_lease::ShardLeases::receive).
@@ -81,12 +78,10 @@ pub fn encode(message: &Message) -> Vec<u8> {
             to.0.extend_from_slice(bytes);
         }
         Message::Report { sent_us, report } => {
-            let NodeReport { node, incarnation, epoch, offset, contact, stream_epoch } = report;
+            let NodeReport { node, incarnation, epoch, contact, state } = report;
             to.byte(1).number(*sent_us).id(node).number(*incarnation).number(*epoch);
             to.number(contact.silence.as_micros() as u64).flag(contact.is_known);
-            for optional in [offset, stream_epoch] {
-                to.flag(optional.is_some()).number(optional.unwrap_or(0));
-            }
+            write_state(&mut to, state);
         }
         Message::Lease(LeaseMessage::Request(request)) => write_request(to.byte(11), request),
         Message::Lease(LeaseMessage::Reply(request, promise)) => {
@@ -111,6 +106,11 @@ pub fn encode(message: &Message) -> Vec<u8> {
             to.byte(2).number(*sent_us).flag(reply.hand_over_to.is_some());
             if let Some(id) = &reply.hand_over_to {
                 to.id(id);
+            }
+            to.flag(reply.impact.is_some());
+            if let Some(StopImpact { is_last_copy, is_vote_needed, is_replacement_coming, is_vacating }) = reply.impact
+            {
+                to.flag(is_last_copy).flag(is_vote_needed).flag(is_replacement_coming).flag(is_vacating);
             }
         }
         Message::Propose { number, change } => {
@@ -143,12 +143,6 @@ pub fn encode(message: &Message) -> Vec<u8> {
             to.byte(20).text(address).text(reason);
         }
         Message::Profile { profile, policies } => profile.write(to.byte(21).text(policies)),
-        Message::PrepareStop { incarnation } => {
-            to.byte(7).number(*incarnation);
-        }
-        Message::StopImpact(StopImpact { is_last_copy, is_vote_needed, is_replacement_coming }) => {
-            to.byte(8).flag(*is_last_copy).flag(*is_vote_needed).flag(*is_replacement_coming);
-        }
         Message::Invite { number, invitation: Invitation { cluster, former, sender_stays, host, bus_port } } => {
             to.byte(9).number(*number).id(cluster).id(&former.unwrap_or(NO_ID)).flag(*sender_stays);
             to.text(host).number((*bus_port).into());
@@ -185,9 +179,7 @@ pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
             let (sent_us, node, incarnation) = (from.number()?, from.id()?, from.number()?);
             let epoch = from.number()?;
             let contact = PrimaryContact { silence: Duration::from_micros(from.number()?), is_known: from.flag()? };
-            let offset = from.flag()?.then_some(from.number()?);
-            let stream_epoch = from.flag()?.then_some(from.number()?);
-            let report = NodeReport { node, incarnation, epoch, offset, contact, stream_epoch };
+            let report = NodeReport { node, incarnation, epoch, contact, state: read_state(from)? };
             Message::Report { sent_us, report }
         }
         11 => Message::Lease(LeaseMessage::Request(read_request(from)?)),
@@ -207,7 +199,8 @@ pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
         2 => {
             let sent_us = from.number()?;
             let hand_over_to = if from.flag()? { Some(from.id()?) } else { None };
-            Message::ReportReply { sent_us, reply: ReportReply { hand_over_to } }
+            let impact = if from.flag()? { Some(read_impact(from)?) } else { None };
+            Message::ReportReply { sent_us, reply: ReportReply { hand_over_to, impact } }
         }
         3 => return Ok(Message::Propose { number: from.number()?, change: decode_change(from.rest())? }),
         4 => {
@@ -229,11 +222,6 @@ pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
             other_version: from.list(NODES_MAX, ByteReader::id)?.into_iter().collect(),
         }),
         6 => Message::FailOver { number: from.number()?, node: from.id()?, forced: from.flag()? },
-        7 => Message::PrepareStop { incarnation: from.number()? },
-        8 => {
-            let (is_last_copy, is_vote_needed, is_replacement_coming) = (from.flag()?, from.flag()?, from.flag()?);
-            Message::StopImpact(StopImpact { is_last_copy, is_vote_needed, is_replacement_coming })
-        }
         9 => {
             let (number, cluster, former) = (from.number()?, from.id()?, from.id()?);
             let (sender_stays, host) = (from.flag()?, from.text(NAME_BYTES_MAX)?);
@@ -252,6 +240,36 @@ pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
     };
     from.end()?;
     Ok(message)
+}
+
+fn write_state(to: &mut ByteWriter, state: &NodeState) {
+    let NodeState { position, is_loading, refuses_writes, has_stray_keys, intent } = *state;
+    to.number(position.epoch).flag(position.is_final).number(position.offset);
+    to.flag(is_loading).flag(refuses_writes).flag(has_stray_keys).byte(intent as u8);
+}
+
+fn read_state(from: &mut ByteReader<'_>) -> Result<NodeState, DecodeError> {
+    Ok(NodeState {
+        position: CopyPosition { epoch: from.number()?, is_final: from.flag()?, offset: from.number()? },
+        is_loading: from.flag()?,
+        refuses_writes: from.flag()?,
+        has_stray_keys: from.flag()?,
+        intent: match from.byte()? {
+            0 => StopIntent::Stays,
+            1 => StopIntent::Stops,
+            2 => StopIntent::Vacates,
+            _ => return Err(DecodeError::Invalid("unknown intent")),
+        },
+    })
+}
+
+fn read_impact(from: &mut ByteReader<'_>) -> Result<StopImpact, DecodeError> {
+    Ok(StopImpact {
+        is_last_copy: from.flag()?,
+        is_vote_needed: from.flag()?,
+        is_replacement_coming: from.flag()?,
+        is_vacating: from.flag()?,
+    })
 }
 
 fn write_ports(to: &mut ByteWriter, ports: &AnnouncedPorts) {

@@ -5,6 +5,7 @@ use crate::announced_ports::{AnnouncedPorts, PortPair};
 use crate::control_plane::HealthSummary;
 use crate::id::Id;
 use crate::meeting::Invitation;
+use crate::node_state::{CopyPosition, NodeState, StopIntent};
 use crate::orchestrator::{NodeReport, ReportReply, StopImpact};
 use crate::shard_lease::PrimaryContact;
 use crate::topology::TopologyChange;
@@ -177,18 +178,23 @@ fn messages() -> impl Strategy<Value = Message> {
     ];
     prop_oneof![
         any::<Vec<u8>>().prop_map(Message::Raft),
-        (any::<[u64; 4]>(), id(), any::<[Option<u64>; 2]>(), any::<bool>()).prop_map(
-            |([sent_us, incarnation, epoch, silence_us], node, [offset, stream_epoch], is_known)| {
-                let contact = PrimaryContact { silence: std::time::Duration::from_micros(silence_us), is_known };
-                Message::Report {
-                    sent_us,
-                    report: NodeReport { node, incarnation, epoch, offset, contact, stream_epoch },
-                }
+        (any::<[u64; 6]>(), id(), any::<[bool; 5]>(), 0..3usize).prop_map(|(numbers, node, flags, intent)| {
+            let [sent_us, incarnation, epoch, silence_us, written_in, offset] = numbers;
+            let [is_known, is_final, is_loading, refuses_writes, has_stray_keys] = flags;
+            let contact = PrimaryContact { silence: std::time::Duration::from_micros(silence_us), is_known };
+            let position = CopyPosition { epoch: written_in, is_final, offset };
+            let intent = [StopIntent::Stays, StopIntent::Stops, StopIntent::Vacates][intent];
+            let state = NodeState { position, is_loading, refuses_writes, has_stray_keys, intent };
+            Message::Report { sent_us, report: NodeReport { node, incarnation, epoch, contact, state } }
+        }),
+        (any::<u64>(), proptest::option::of(id()), any::<Option<[bool; 4]>>()).prop_map(
+            |(sent_us, hand_over_to, flags)| {
+                let impact = flags.map(|[is_last_copy, is_vote_needed, is_replacement_coming, is_vacating]| {
+                    StopImpact { is_last_copy, is_vote_needed, is_replacement_coming, is_vacating }
+                });
+                Message::ReportReply { sent_us, reply: ReportReply { hand_over_to, impact } }
             }
         ),
-        (any::<u64>(), proptest::option::of(id())).prop_map(|(sent_us, hand_over_to)| {
-            Message::ReportReply { sent_us, reply: ReportReply { hand_over_to } }
-        }),
         (any::<u64>(), id(), any::<bool>()).prop_map(|(number, node, is_leaving)| Message::Propose {
             number,
             change: TopologyChange::SetLeaving { node, is_leaving }
@@ -206,7 +212,6 @@ fn messages() -> impl Strategy<Value = Message> {
                 offsets: offsets.into_iter().collect(),
             })
         }),
-        any::<u64>().prop_map(|incarnation| Message::PrepareStop { incarnation }),
         "[a-z ]{0,20}".prop_map(Message::Policies),
         any::<([u16; 4], [bool; 3])>().prop_map(|(numbers, [is_announced_as_replica, is_stopping, is_request])| {
             let pair = |at: usize| PortPair { plain: numbers[at], tls: numbers[at + 1] };
@@ -217,9 +222,6 @@ fn messages() -> impl Strategy<Value = Message> {
             let former = is_on.then_some(Id::new([8; 20]));
             let invitation = Invitation { cluster: Id::new([7; 20]), former, sender_stays: is_on, host, bus_port };
             Message::Invite { number, invitation }
-        }),
-        any::<[bool; 3]>().prop_map(|[is_last_copy, is_vote_needed, is_replacement_coming]| {
-            Message::StopImpact(StopImpact { is_last_copy, is_vote_needed, is_replacement_coming })
         }),
     ]
 }

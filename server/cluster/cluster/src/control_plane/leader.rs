@@ -7,9 +7,9 @@ use crate::consensus::journal::Disk;
 use crate::consensus::limits::CHANGES_MAX;
 use crate::consensus::{MemberChange, MemberId, Term, Ticket};
 use crate::id::Id;
+use crate::node_state::StopIntent;
 use crate::orchestrator::{
-    self, FailoverError, NodeReport, Orchestrator, OrchestratorSettings, ProposedChange, ReportReply, StopImpact,
-    VoterChange,
+    self, FailoverError, NodeReport, Orchestrator, OrchestratorSettings, ProposedChange, ReportReply, VoterChange,
 };
 use crate::shard_lease::QuietShards;
 use crate::topology::Topology;
@@ -115,8 +115,10 @@ impl LeaderState {
 impl<D: Disk> ControlPlane<D> {
     /// The leader's reply to a report. `None` if this node is not the leader, or is not confirmed yet.
     pub(super) fn reply_to_report(&mut self, now: Duration, report: NodeReport) -> Option<ReportReply> {
+        // Only the reply to a stopping node depends on them, and they take a while to list in a large cluster.
+        let members = if report.state.intent == StopIntent::Stays { Default::default() } else { self.member_numbers() };
         let orchestrator = self.leader_state.as_mut()?.orchestrator.as_mut()?;
-        Some(orchestrator.handle_report(now, &self.topology, report))
+        Some(orchestrator.handle_report(now, &self.topology, &members, report))
     }
 
     /// Starts a failover to this replica. `None` if this node is not a confirmed leader, or still awaits a report.
@@ -134,14 +136,6 @@ impl<D: Disk> ControlPlane<D> {
             Err(FailoverError::Silent(_)) if may_wait => return None,
             Err(error) => ChangeOutcome::Refused(error.to_string()),
         })
-    }
-
-    /// What the cluster would lose if a node stopped now. `None` if this node is not a confirmed leader, or cannot
-    /// tell yet.
-    pub(super) fn stop_impact_of(&mut self, now: Duration, node: (Id, u64)) -> Option<StopImpact> {
-        let members = self.member_numbers();
-        let orchestrator = self.leader_state.as_mut()?.orchestrator.as_mut()?;
-        orchestrator.prepare_stop(now, &self.topology, &members, node)
     }
 
     /// Transfers leadership to a voter that stays up and is not `excluded`. Returns whether there is one.

@@ -187,8 +187,8 @@ impl<D: Disk> ControlPlane<D> {
                     if self.topology.has_already(&change) {
                         return self.finish(ticket, ChangeOutcome::Applied(self.topology.epoch()));
                     }
-                    if let Some(error) = self.rejection_of(&change) {
-                        return self.finish(ticket, ChangeOutcome::Refused(error));
+                    if let Some(error) = self.topology.rejection_of(&change) {
+                        return self.finish(ticket, ChangeOutcome::Refused(error.to_string()));
                     }
                     let leader = self.leader_state.as_ref();
                     let may_assign = || leader.is_some_and(|leader| leader.may_assign_slots(now, &self.topology));
@@ -221,12 +221,6 @@ impl<D: Disk> ControlPlane<D> {
             // The next tick tries again.
             Err(_) => {}
         }
-    }
-
-    /// Returns the error with which the topology would reject this change now.
-    fn rejection_of(&self, change: &TopologyChange) -> Option<String> {
-        let mut trial = self.topology.clone();
-        trial.apply(self.topology.epoch() + 1, change).err().map(|error| error.to_string())
     }
 
     /// Retries waiting requests, and ends those that have timed out.

@@ -1,4 +1,4 @@
-//! Gives up shards that have had no live member for `cluster-abandon-after`.
+//! Gives up shards that have had no live member for `cluster-abandon-after`. One that has stopped in order is awaited.
 //!
 //! The leader's own silence is no proof, as a shard may serve without reaching the leader. So both steps, the suspension
 //! and the abandonment, need a majority of the voters to call the shard [quiet](QuietShards) in its current epoch.
@@ -23,14 +23,10 @@ impl Orchestrator {
     }
 }
 
-/// Returns the next step for each shard that is dead, or has returned after its suspension.
+/// Returns the next step for each shard that is dead.
 pub(super) fn decide(view: &OrchestratorView<'_>, members: &MemberNumbers) -> Vec<TopologyChange> {
     let next_step = |(&id, shard): (&ShardId, &Shard)| {
         let epoch = shard.epoch;
-        // A removal by force can leave a shard in this state, too. A stopping primary has suspended its shard itself.
-        if shard.eligible.contains(&shard.primary) && view.stays_up(shard.primary) {
-            return Some(TopologyChange::Promote { shard: id, epoch, node: shard.primary, forced: false });
-        }
         let is_due = is_dead(view, shard) && has_heir(view) && is_quiet(view, members, (id, epoch));
         is_due.then(|| match shard.has_valid_primary() {
             true => TopologyChange::SuspendShard { shard: id, epoch },
@@ -41,7 +37,7 @@ pub(super) fn decide(view: &OrchestratorView<'_>, members: &MemberNumbers) -> Ve
 }
 
 fn is_dead(view: &OrchestratorView<'_>, shard: &Shard) -> bool {
-    let Some(delay) = view.topology.abandon_delay(shard) else { return false };
+    let Some(delay) = view.topology.abandon_delay(shard).filter(|_| shard.stopped_in.is_none()) else { return false };
     let runs_other_version =
         |id: Id| view.orchestrator.other_version_at.get(&id).is_some_and(|at| view.now.saturating_sub(*at) <= delay);
     shard.data_holders().all(|id| view.has_failed(id) && view.silence(id) > delay && !runs_other_version(id))

@@ -1,4 +1,4 @@
-//! Failover: promotes a replica when the primary of a shard has failed.
+//! Failover: promotes a member when the primary of a shard has failed, stopped or restarted.
 
 use super::OrchestratorView;
 use crate::id::{Id, ShardId};
@@ -19,36 +19,70 @@ const SUCCESSION_MAX: Duration = Duration::from_secs(1);
 /// The same if the new primary has to outwait a recent restart or change of the voters. Another change would start that wait anew.
 const DELAYED_SUCCESSION_MAX: Duration = crate::shard_lease::LENGTH_MAX.saturating_add(Duration::from_millis(600));
 
-/// A promotion in place of the primary of an epoch.
-pub(super) struct Promotion {
-    pub shard: ShardId,
-    pub epoch: u64,
-    pub node: Id,
-    pub forced: bool,
+/// Returns the promotions that are due, and the stops to record.
+pub(super) fn decide(view: &OrchestratorView<'_>) -> Vec<TopologyChange> {
+    view.topology.shards().iter().filter_map(|(id, shard)| next_change(view, *id, shard)).collect()
 }
 
-impl From<Promotion> for TopologyChange {
-    fn from(Promotion { shard, epoch, node, forced }: Promotion) -> TopologyChange {
-        TopologyChange::Promote { shard, epoch, node, forced }
+fn next_change(view: &OrchestratorView<'_>, id: ShardId, shard: &Shard) -> Option<TopologyChange> {
+    let epoch = shard.epoch;
+    let promote = |node, forced| TopologyChange::Promote { shard: id, epoch, node, forced };
+    let knows_members = shard.lacks_complete_copy() || has_waited_for_reports(view);
+    if let Some(request) = view.orchestrator.requests.get(&id).filter(|request| request.forced && knows_members) {
+        return Some(promote(request.node, true));
     }
+    if let Some(last) = unrecorded_stop(view, shard) {
+        return Some(TopologyChange::StopShard { shard: id, epoch, last });
+    }
+    // The primary still has its data after a suspension, a cancelled stop, or the removal of its predecessor.
+    if shard.eligible.contains(&shard.primary) && view.stays_up(shard.primary) {
+        return Some(promote(shard.primary, false));
+    }
+    if let Some(last) = shard.stopped_in {
+        return successor_after_stop(view, shard, last).map(|node| promote(node, true));
+    }
+    let node = if shard.lacks_complete_copy() {
+        most_complete_member(view, shard)
+    } else {
+        best_replica(view, shard).filter(|node| knows_members && has_primary_failed(view, shard, *node))
+    };
+    node.map(|node| promote(node, false))
 }
 
-/// Returns the promotions that are due.
-pub(super) fn decide(view: &OrchestratorView<'_>) -> Vec<Promotion> {
-    let promotion = |(&id, shard): (&ShardId, &Shard)| {
-        let requested =
-            view.orchestrator.requests.get(&id).filter(|request| request.forced).map(|request| request.node);
-        let forced = requested.is_some();
-        let node = if shard.lacks_complete_copy() {
-            requested.or_else(|| most_complete_member(view, shard))
-        } else if has_waited_for_reports(view) {
-            requested.or_else(|| best_replica(view, shard).filter(|node| has_primary_failed(view, shard, *node)))
-        } else {
-            None
-        };
-        Some(Promotion { shard: id, epoch: shard.epoch, node: node?, forced })
+/// The epoch in which the primary has stopped in order, if a member says so and the topology does not.
+///
+/// A primary's restart has ended its epoch. Its word counts all the same, since no other member was promoted meanwhile.
+fn unrecorded_stop(view: &OrchestratorView<'_>, shard: &Shard) -> Option<u64> {
+    if shard.stopped_in.is_some() {
+        return None;
+    }
+    shard.members().find_map(|id| {
+        let last = *view.orchestrator.final_epochs.get(&id)?;
+        (last == shard.epoch || id == shard.primary && !shard.has_valid_primary()).then_some(last)
+    })
+}
+
+/// Chooses the primary of a shard that has stopped in order in the epoch `last`. A copy that lacks the last write is
+/// chosen only once the primary is back without it.
+fn successor_after_stop(view: &OrchestratorView<'_>, shard: &Shard, last: u64) -> Option<Id> {
+    let position = |id: Id| view.position(id).filter(|_| view.stays_up(id));
+    let has_last_write = |id: &Id| position(*id).is_some_and(|position| position.is_final && position.epoch == last);
+    let replica = shard.replicas.iter().copied().find(has_last_write);
+    let Some(own) = position(shard.primary) else {
+        // A primary that is starting keeps its role.
+        return replica.filter(|_| view.has_failed(shard.primary) || view.is_stopping(shard.primary));
     };
-    view.topology.shards().iter().filter_map(promotion).collect()
+    let has_later_replica = shard.replicas.iter().filter_map(|id| position(*id)).any(|other| other.epoch > last);
+    if has_last_write(&shard.primary) && !has_later_replica {
+        return Some(shard.primary);
+    }
+    if replica.is_some() {
+        return replica;
+    }
+    if shard.lacks_complete_copy() {
+        return most_complete_member(view, shard);
+    }
+    best_replica(view, shard).map(|replica| if view.position(replica) < Some(own) { shard.primary } else { replica })
 }
 
 /// Whether the running nodes have had the time to report to this leader, so that it knows which replica has the most data.
@@ -96,15 +130,13 @@ fn best_replica(view: &OrchestratorView<'_>, shard: &Shard) -> Option<Id> {
     candidates.min_by_key(|id| {
         // A node that is being drained or stopped would have to hand over again.
         let is_staying = !view.is_leaving(*id) && !view.is_stopping(*id);
-        (!shard.in_sync.contains(id), !is_staying, Reverse(view.report(*id).and_then(|report| report.offset)), *id)
+        (!shard.in_sync.contains(id), !is_staying, Reverse(view.position(*id)), *id)
     })
 }
 
 /// Chooses a primary when no member has all acknowledged writes, because the last one that did has restarted. The
-/// member with the most data wins, once all members have reported.
+/// member with the highest position wins, once all members have reported.
 ///
-/// * A member whose stream ends in an earlier epoch than another's does not win. Its last writes may be ones that a
-///   failover has given up.
 /// * A silent member delays the choice for a limited time. One that is still loading always does,
 ///   since it may have the most data.
 /// * A member that has never been in sync does not win while one that has is silent. That one would have to discard
@@ -112,15 +144,14 @@ fn best_replica(view: &OrchestratorView<'_>, shard: &Shard) -> Option<Id> {
 fn most_complete_member(view: &OrchestratorView<'_>, shard: &Shard) -> Option<Id> {
     let (mut reported, mut silent) = (Vec::new(), Vec::new());
     for id in shard.members() {
-        match view.report(id).filter(|report| view.is_alive(id) && view.is_current(report)) {
-            Some(report) => reported.push((Reverse(report.offset?), view.is_leaving(id), id != shard.primary, id)),
+        match view.state(id).filter(|_| view.is_alive(id)) {
+            Some(state) => {
+                reported.push((Reverse(state.loaded_position()?), view.is_leaving(id), id != shard.primary, id))
+            }
             None if view.absence(id) > view.settings().grace_period => silent.push(id),
             None => return None,
         }
     }
-    let stream_epoch = |id: Id| view.report(id).and_then(|report| report.stream_epoch);
-    let latest = reported.iter().filter_map(|(.., id)| stream_epoch(*id)).max();
-    reported.retain(|(.., id)| stream_epoch(*id).is_none_or(|epoch| Some(epoch) == latest));
     let was_in_sync = |id: &Id| shard.quorum_members.contains(id);
     reported.into_iter().min().map(|(.., id)| id).filter(|id| was_in_sync(id) || !silent.iter().any(was_in_sync))
 }

@@ -53,7 +53,8 @@ pub(super) fn decide(view: &OrchestratorView<'_>, plan: &mut Option<PlacementPla
     let may_assign = view.may_assign_slots();
     let unowned = topology.slots().iter().filter(|(_, owner)| owner.is_none() && may_assign);
     let owners = by_shard(unowned.filter_map(|(slot, _)| Some((target.owner(slot)?, slot))));
-    changes.extend(owners.into_iter().map(|(shard, slots)| TopologyChange::Assign { shard, slots }));
+    let owners = owners.into_iter().filter(|(shard, _)| is_clear(view, *shard));
+    changes.extend(owners.map(|(shard, slots)| TopologyChange::Assign { shard, slots }));
     changes.extend(start_moves(view, &planned, plan, &vacating));
     changes
 }
@@ -211,6 +212,19 @@ fn start_moves(
         }
     }
     by_shard(started.into_iter()).into_iter().map(|(to, slots)| TopologyChange::BeginMove { slots, to }).collect()
+}
+
+/// Whether a shard is known to have no keys in the slots that were given up. Half-copied or outdated ones would be served.
+fn is_clear(view: &OrchestratorView<'_>, shard: ShardId) -> bool {
+    let given_up_at = view.topology.given_up_at();
+    let report = view.topology.shard(shard).and_then(|shard| view.report(shard.primary));
+    given_up_at == 0
+        || report.is_some_and(|report| {
+            view.is_current(report)
+                && report.epoch >= given_up_at
+                && !report.state.is_loading
+                && !report.state.has_stray_keys
+        })
 }
 
 /// Whether the shard has a live primary. Without one, its moves would make no progress.

@@ -54,7 +54,7 @@ fn is_stopped(view: &OrchestratorView<'_>, id: Id) -> bool {
 fn can_be_removed(view: &OrchestratorView<'_>, id: Id, node: &ClusterNode) -> bool {
     let Some(shard) = node.shard.and_then(|id| view.topology.shard(id)) else { return true };
     let mut complete = shard.members().filter(|other| *other != id && shard.has_complete_copy(*other)).peekable();
-    if complete.peek().is_none() {
+    if complete.peek().is_none() || shard.primary == id && shard.stopped_in.is_some() {
         return view.silence(id) > view.settings().grace_period;
     }
     let can_fail_over = complete.any(|member| view.is_alive(member));

@@ -2,7 +2,8 @@
 //!
 //! Every shard should have the configured number of replicas. A new node first fills gaps. Further new nodes become
 //! spare replicas, until there are enough of them to form a complete shard. So adding a node never leaves a shard
-//! with too few replicas. Draining a node takes the same steps in reverse.
+//! with too few replicas. Draining a node takes the same steps in reverse: if no spare can take its place, its shard is
+//! dissolved, and the other members become spares.
 //!
 //! Nodes whose role an operator has chosen keep it.
 
@@ -14,7 +15,7 @@ use super::{OrchestratorView, replacement};
 use crate::id::{Id, ShardId};
 use crate::topology::{Shard, TopologyChange};
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use zones::ZoneCounts;
 
 /// Returns the next changes of roles, and the primaries that should hand over, each with its successor.
@@ -191,7 +192,6 @@ fn attach_spares(view: &OrchestratorView<'_>, free: Vec<Id>) -> Vec<TopologyChan
 /// Removes drained replicas from their shards, and shards that no longer own slots.
 fn drain(view: &OrchestratorView<'_>) -> Vec<TopologyChange> {
     let staying = view.staying_shards();
-    let needed = wanted(view).min(available(view));
     let mut changes = Vec::new();
     for (id, shard) in view.topology.shards() {
         if !staying.contains(id) {
@@ -200,28 +200,46 @@ fn drain(view: &OrchestratorView<'_>) -> Vec<TopologyChange> {
             changes.extend(is_empty.then_some(TopologyChange::EndShard { shard: *id }));
             continue;
         }
-        let can_leave = |node: &Id| view.is_leaving(*node) && can_be_spared(view, shard, *node, needed);
+        let can_leave = |node: &Id| view.is_leaving(*node) && can_be_spared(view, shard, *node, wanted(view));
         let leaving = shard.replicas.iter().filter(|node| can_leave(node));
         changes.extend(leaving.map(|node| TopologyChange::Detach { shard: *id, node: *node }));
     }
     changes
 }
 
-/// The number of replicas that each shard can have with the nodes that remain.
-fn available(view: &OrchestratorView<'_>) -> usize {
-    let shards = view.staying_shards().len().max(1);
-    let data = view.topology.nodes().iter().filter(|(id, node)| !node.facts.is_witness && view.is_staying(**id));
-    (data.count() / shards).saturating_sub(1)
+/// Removes shards that a drain leaves incomplete, as far as too few nodes remain to complete them. One shard always stays.
+pub(super) fn drop_surplus_shards(view: &OrchestratorView<'_>, staying: &mut BTreeSet<ShardId>) {
+    let size = wanted(view) + 1;
+    let mut incomplete: Vec<(usize, Reverse<ShardId>)> = Vec::new();
+    for (id, shard) in view.topology.shards() {
+        if staying.contains(id) && shard.members().any(|member| view.is_leaving(member)) {
+            let members = shard.members().filter(|member| view.is_staying(*member)).count();
+            incomplete.extend((members < size).then_some((members, Reverse(*id))));
+        }
+    }
+    if incomplete.is_empty() {
+        return;
+    }
+    incomplete.sort_unstable();
+    let nodes = view.topology.nodes().iter().filter(|(id, node)| !node.facts.is_witness && view.is_staying(**id));
+    let surplus = staying.len().saturating_sub((nodes.count() / size).max(1));
+    for (_, Reverse(id)) in incomplete.into_iter().take(surplus) {
+        staying.remove(&id);
+    }
 }
 
-/// The primaries that are being drained or have a failover requested, each with the replica that should take over.
+/// The primaries that are being drained, cannot write, or have a failover requested, each with the replica that should take
+/// over.
 fn hand_overs(view: &OrchestratorView<'_>) -> BTreeMap<ShardId, Id> {
-    let leaving = view.topology.shards().iter().filter(|(_, shard)| view.is_leaving(shard.primary));
-    leaving
+    let refuses_writes = |id: Id| view.state(id).is_some_and(|state| state.refuses_writes);
+    let shards = view.topology.shards().iter();
+    shards
+        .filter(|(_, shard)| view.is_leaving(shard.primary) || refuses_writes(shard.primary))
         .filter_map(|(id, shard)| {
             let can_take_over = |node: &Id| {
                 let is_staying = !view.is_leaving(*node) && !view.is_stopping(*node);
-                *node != shard.primary && view.is_alive(*node) && is_staying
+                let is_better = view.is_leaving(shard.primary) || !refuses_writes(*node);
+                *node != shard.primary && view.is_alive(*node) && is_staying && is_better
             };
             shard.in_sync.iter().copied().find(can_take_over).map(|to| (*id, to))
         })

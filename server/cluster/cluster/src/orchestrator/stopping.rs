@@ -1,9 +1,11 @@
 //! Planned stops: what the cluster would lose if a node stopped now.
 
-use super::voters::MemberNumbers;
+use super::voters::{self, MemberNumbers};
 use super::{Orchestrator, OrchestratorView};
 use crate::id::Id;
-use crate::topology::{ClusterNode, Topology};
+use crate::topology::{ClusterNode, Shard, Topology};
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// What the cluster loses if a node stops now.
@@ -15,6 +17,8 @@ pub struct StopImpact {
     pub is_vote_needed: bool,
     /// Whether another node is about to take its place.
     pub is_replacement_coming: bool,
+    /// Whether its slots are moving to other shards.
+    pub is_vacating: bool,
 }
 
 impl StopImpact {
@@ -24,35 +28,31 @@ impl StopImpact {
     }
 }
 
-impl Orchestrator {
-    /// Records that this incarnation of a node is about to stop, and returns what would be lost with it. Returns
-    /// `None` if the leader does not know yet which nodes are alive, or while the voters change. The node repeats the
-    /// request until it stops.
-    pub fn prepare_stop(
-        &mut self,
-        now: Duration,
-        topology: &Topology,
-        members: &MemberNumbers,
-        (id, incarnation): (Id, u64),
-    ) -> Option<StopImpact> {
-        let Some(node) = topology.node(id).filter(|node| node.facts.incarnation == incarnation) else {
-            return Some(StopImpact::default());
-        };
-        self.stopping.insert(id, incarnation);
-        if members.is_changing {
-            // Until the change is complete, the log also needs a majority of the former voters.
-            return None;
-        }
-        let view = OrchestratorView { orchestrator: self, topology, now };
-        if !view.knows_nodes() {
-            return None;
-        }
-        let (is_last_copy, is_copy_coming) = copies(&view, id, node);
-        let (is_vote_needed, is_voter_coming) = votes(&view, members, node.number);
-        let is_replacement_coming = is_last_copy && is_copy_coming || is_vote_needed && is_voter_coming;
-        Some(StopImpact { is_last_copy, is_vote_needed, is_replacement_coming })
+/// What would be lost with a node. `None` if the leader does not know yet which nodes are alive, or while the voters change:
+/// until then, the log also needs a majority of the former voters.
+pub(super) fn impact(
+    view: &OrchestratorView<'_>,
+    members: &MemberNumbers,
+    id: Id,
+    node: &ClusterNode,
+) -> Option<StopImpact> {
+    if members.is_changing || !view.knows_nodes() {
+        return None;
     }
+    let (is_last_copy, is_copy_coming) = copies(view, id, node);
+    let is_vote_needed = members.voters.contains(&node.number) && !keeps_majority(view, &members.voters);
+    let is_replacement_coming = is_last_copy && is_copy_coming || is_vote_needed && is_voter_coming(view, members, id);
+    let is_vacating = view.has_vacating_shard(node);
+    Some(StopImpact { is_last_copy, is_vote_needed, is_replacement_coming, is_vacating })
+}
 
+/// The replica that should take the shard of a stopping primary. One that is not in sync has to catch up first.
+pub(super) fn successor(view: &OrchestratorView<'_>, shard: &Shard) -> Option<Id> {
+    let staying = shard.replicas.iter().copied().filter(|id| view.stays_up(*id));
+    staying.min_by_key(|id| (!shard.in_sync.contains(id), view.is_leaving(*id), Reverse(view.position(*id))))
+}
+
+impl Orchestrator {
     /// Whether a node is alive and not about to stop.
     pub fn stays_up(&self, now: Duration, topology: &Topology, id: Id) -> bool {
         OrchestratorView { orchestrator: self, topology, now }.stays_up(id)
@@ -113,16 +113,20 @@ fn copies(view: &OrchestratorView<'_>, id: Id, node: &ClusterNode) -> (bool, boo
     (is_last, is_coming)
 }
 
-/// Whether a majority of the voters depends on the node with this number, and whether
-/// another node can become a voter.
-fn votes(view: &OrchestratorView<'_>, members: &MemberNumbers, number: u64) -> (bool, bool) {
-    let stays_up =
-        |other: &u64| *other != number && view.topology.node_by_number(*other).is_some_and(|(id, _)| view.stays_up(id));
-    let is_majority = 2 * members.voters.iter().filter(|voter| stays_up(voter)).count() > members.voters.len();
-    let is_needed = members.voters.contains(&number) && !is_majority;
-    let is_coming = view.topology.nodes().iter().any(|(id, node)| {
-        let is_new_node = !members.voters.contains(&node.number) && stays_up(&node.number);
-        node.number != number && !node.is_leaving && (is_new_node || view.may_return(*id))
-    });
-    (is_needed, is_coming)
+/// Whether most of these voters stay up.
+fn keeps_majority(view: &OrchestratorView<'_>, voters: &BTreeSet<u64>) -> bool {
+    let staying =
+        view.topology.nodes().iter().filter(|(id, node)| voters.contains(&node.number) && view.stays_up(**id));
+    2 * staying.count() > voters.len()
+}
+
+/// Whether the majority is about to do without a stopping node: another node gets a vote or returns, or the voters become
+/// fewer, now or once the stopping nodes have handed their slots over.
+fn is_voter_coming(view: &OrchestratorView<'_>, members: &MemberNumbers, stopping: Id) -> bool {
+    let nodes = view.topology.nodes().iter();
+    let is_new = |id: Id, node: &ClusterNode| !members.voters.contains(&node.number) && view.stays_up(id);
+    let mut others = nodes.filter(|(id, node)| **id != stopping && !node.is_leaving);
+    let departs = |node: &ClusterNode| voters::has_departed(node) || view.has_vacating_shard(node);
+    others.any(|(id, node)| is_new(*id, node) || view.may_return(*id))
+        || keeps_majority(view, &voters::choose_voters(view, members, departs))
 }

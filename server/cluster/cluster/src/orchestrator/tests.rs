@@ -61,7 +61,7 @@ impl Scenario {
         scenario
     }
 
-    fn shard(&self) -> &super::super::topology::Shard {
+    fn shard(&self) -> &Shard {
         self.topology.shard(SHARD).expect("the shard exists")
     }
 
@@ -86,15 +86,27 @@ impl Scenario {
 
     /// Handles a report of a node with this stream offset; `None` if it is loading.
     fn report_at(&mut self, node: u8, incarnation: u64, offset: Option<u64>) {
-        let report = NodeReport {
-            node: id(node),
+        let position = CopyPosition { offset: offset.unwrap_or(0), ..CopyPosition::default() };
+        self.report_state(
+            node,
             incarnation,
-            epoch: self.topology.epoch(),
-            offset,
-            contact: self.contact,
-            stream_epoch: None,
-        };
-        self.orchestrator.handle_report(self.now, &self.topology, report);
+            NodeState { position, is_loading: offset.is_none(), ..Default::default() },
+        );
+    }
+
+    fn report_position(&mut self, node: u8, incarnation: u64, (epoch, is_final, offset): (u64, bool, u64)) {
+        let position = CopyPosition { epoch, is_final, offset };
+        self.report_state(node, incarnation, NodeState { position, ..NodeState::default() });
+    }
+
+    fn report_stop(&mut self, node: u8) -> Option<StopImpact> {
+        self.report_state(node, 1, NodeState { intent: StopIntent::Stops, ..NodeState::default() }).impact
+    }
+
+    fn report_state(&mut self, node: u8, incarnation: u64, state: NodeState) -> ReportReply {
+        let epoch = self.topology.epoch();
+        let report = NodeReport { node: id(node), incarnation, epoch, contact: self.contact, state };
+        self.orchestrator.handle_report(self.now, &self.topology, &self.members, report)
     }
 
     /// Restarts a node.
@@ -291,26 +303,64 @@ fn without_a_complete_copy_the_node_with_most_data_is_promoted() {
 
 #[test]
 fn without_a_complete_copy_a_later_epoch_counts_more_than_a_higher_offset() {
-    // The offsets and stream epochs of the three nodes, and the node to promote.
-    for (streams, winner) in [
-        ([(900, Some(4)), (70, Some(8)), (60, Some(8))], 2),
-        ([(900, Some(4)), (70, Some(8)), (80, None)], 3),
-        ([(900, Some(4)), (70, None), (80, Some(4))], 1),
-    ] {
-        let mut scenario = Scenario::of(3, 2);
-        scenario.pass(100);
-        [2, 3, 1].iter().for_each(|node| scenario.restart(*node));
-        for (node, (offset, stream_epoch)) in (1..).zip(streams) {
-            let epoch = scenario.topology.epoch();
-            let contact = PrimaryContact::default();
-            let report =
-                NodeReport { node: id(node), incarnation: 2, epoch, offset: Some(offset), contact, stream_epoch };
-            let sent = crate::bus::Message::Report { sent_us: 0, report: report.clone() };
-            assert_eq!(crate::bus::decode(&crate::bus::encode(&sent)), Ok(sent));
-            scenario.orchestrator.handle_report(scenario.now, &scenario.topology, report);
-        }
-        scenario.apply_only(scenario.promote(winner));
+    let mut scenario = Scenario::of(3, 2);
+    scenario.pass(100);
+    for (node, position) in [(2, (8, false, 70)), (3, (8, false, 60)), (1, (4, false, 900))] {
+        scenario.restart(node);
+        scenario.report_position(node, 2, position);
     }
+    scenario.apply_only(scenario.promote(2));
+}
+
+#[test]
+fn a_primary_that_has_stopped_in_order_is_replaced_only_by_a_replica_with_its_last_write() {
+    for has_last_write in [false, true] {
+        let mut scenario = Scenario::of(2, 1);
+        let last = scenario.shard().epoch;
+        scenario.report_position(1, 1, (last, true, 900));
+        scenario.apply_only(TopologyChange::StopShard { shard: SHARD, epoch: last, last });
+        scenario.pass(30_000);
+        scenario.report_position(2, 1, (last, has_last_write, 900));
+        let epoch = scenario.shard().epoch;
+        let promotion = TopologyChange::Promote { shard: SHARD, epoch, node: id(2), forced: true };
+        assert_eq!(scenario.decide(), Vec::from_iter(has_last_write.then_some(promotion)));
+    }
+}
+
+#[test]
+fn a_primary_whose_stop_was_not_recorded_keeps_its_shard_if_it_returns_in_time() {
+    let mut scenario = Scenario::of(2, 1);
+    let last = scenario.shard().epoch;
+    scenario.pass(1000);
+    let position = CopyPosition { epoch: last, is_final: true, offset: 0 };
+    scenario.report_state(1, 2, NodeState { position, is_loading: true, ..NodeState::default() });
+    scenario.restart(1);
+    scenario.report_position(2, 1, (last, false, 70));
+    scenario.apply_only(TopologyChange::StopShard { shard: SHARD, epoch: scenario.shard().epoch, last });
+    assert_eq!(scenario.decide(), [], "the primary is loading");
+    scenario.report_position(1, 2, (last, true, 900));
+    let epoch = scenario.shard().epoch;
+    scenario.apply_only(TopologyChange::Promote { shard: SHARD, epoch, node: id(1), forced: true });
+}
+
+#[test]
+fn a_primary_that_cannot_write_yields_to_a_replica_that_can() {
+    let refusing = NodeState { refuses_writes: true, ..NodeState::default() };
+    for (replica, successor) in [(NodeState::default(), Some(id(2))), (refusing, None)] {
+        let mut scenario = Scenario::of(2, 1);
+        scenario.report_state(1, 1, refusing);
+        scenario.report_state(2, 1, replica);
+        scenario.decide();
+        assert_eq!(scenario.report_state(1, 1, refusing).hand_over_to, successor);
+    }
+}
+
+#[test]
+fn a_drain_that_leaves_too_few_nodes_for_one_shard_is_refused() {
+    let drain = TopologyChange::SetLeaving { node: id(2), is_leaving: true };
+    let error = Scenario::of(2, 1).topology.rejection_of(&drain).expect("no node could be the replica");
+    assert!(error.to_string().ends_with("larder cluster replicas 0"), "{error}");
+    assert_eq!(Scenario::of(3, 1).topology.rejection_of(&drain), None);
 }
 
 #[test]
@@ -423,31 +473,29 @@ fn no_replica_is_promoted_while_all_nodes_stop() {
         let mut scenario = Scenario::of(2, 1);
         scenario.make(TopologyChange::Join { node: id(3), number: None, facts: facts(3, 1) });
         scenario.report_all(&[1, 2, 3]);
-        for node in stopping {
-            scenario.orchestrator.prepare_stop(scenario.now, &scenario.topology, &scenario.members, (id(*node), 1));
-        }
+        scenario.report_stop(1);
         scenario.orchestrator.note_gone(id(1));
         scenario.pass(5000);
         scenario.report_all(&[2, 3]);
+        for node in &stopping[1..] {
+            scenario.report_stop(*node);
+        }
         assert_eq!(scenario.decide().contains(&scenario.promote(2)), is_promoted, "{stopping:?}");
     }
 }
 
 #[test]
 fn a_stopping_node_learns_what_would_be_lost() {
-    let stops = |scenario: &mut Scenario, node: u8| {
-        let (topology, members) = (scenario.topology.clone(), scenario.members.clone());
-        scenario.orchestrator.prepare_stop(scenario.now, &topology, &members, (id(node), 1))
-    };
+    let stops = Scenario::report_stop;
     let impact = |is_last_copy, is_vote_needed, is_replacement_coming| {
-        Some(StopImpact { is_last_copy, is_vote_needed, is_replacement_coming })
+        Some(StopImpact { is_last_copy, is_vote_needed, is_replacement_coming, is_vacating: false })
     };
     let mut scenario = Scenario::of(3, 2);
     scenario.members.voters = BTreeSet::from([1, 2, 3]);
     scenario.pass(100);
-    scenario.report_all(&[1, 2]);
+    scenario.report(1, 1);
     assert_eq!(stops(&mut scenario, 3), None, "it is not known yet which nodes are alive");
-    scenario.report(3, 1);
+    scenario.report(2, 1);
     scenario
         .make(TopologyChange::Assign { shard: SHARD, slots: SlotRanges::checked(&[(0, 16383)]).expect("valid slots") });
     assert_eq!(stops(&mut scenario, 3), impact(false, false, false));

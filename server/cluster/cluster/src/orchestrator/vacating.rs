@@ -1,28 +1,24 @@
 //! Handing slots over before a stop. A shard whose last member stops is **vacated**: its slots move to the shards that stay
 //! up, its **heirs**, as in a drain.
 //!
-//! The request is in the leader's memory only, and the node repeats it. So it ends with the node's incarnation, and the
+//! The request is in the node's reports. So it ends with the node's incarnation, and the
 //! next start gets a shard and its share of the slots like any new node.
 
-use super::{FailoverError, Orchestrator, OrchestratorView};
+use super::OrchestratorView;
 use crate::id::{Id, ShardId};
-use crate::topology::{ClusterNode, Shard, Topology, TopologyChange};
+use crate::node_state::StopIntent;
+use crate::topology::{ClusterNode, Shard, TopologyChange};
 use std::collections::BTreeSet;
-use std::time::Duration;
-
-impl Orchestrator {
-    /// Takes the request of a stopping primary.
-    pub(super) fn vacate(&mut self, now: Duration, topology: &Topology, shard: &Shard) -> Result<(), FailoverError> {
-        self.vacating.insert(shard.primary);
-        let view = OrchestratorView { orchestrator: self, topology, now };
-        // A new leader cannot tell yet, and the node has to keep asking.
-        if view.may_vacate(shard) || !view.knows_nodes() { Ok(()) } else { Err(FailoverError::NoHeir(shard.primary)) }
-    }
-}
 
 impl OrchestratorView<'_> {
     pub(super) fn is_vacating(&self, shard: &Shard) -> bool {
-        self.orchestrator.vacating.contains(&shard.primary) && self.is_alive(shard.primary) && self.may_vacate(shard)
+        self.state(shard.primary).is_some_and(|state| state.intent == StopIntent::Vacates)
+            && self.is_alive(shard.primary)
+            && self.may_vacate(shard)
+    }
+
+    pub(super) fn has_vacating_shard(&self, node: &ClusterNode) -> bool {
+        node.shard.and_then(|id| self.topology.shard(id)).is_some_and(|shard| self.is_vacating(shard))
     }
 
     /// The shards that are being vacated.

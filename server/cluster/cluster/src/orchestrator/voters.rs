@@ -1,6 +1,7 @@
 //! Chooses the voters: an odd number of live nodes, spread evenly over the zones.
 
 use super::{OrchestratorSettings, OrchestratorView};
+use crate::topology::ClusterNode;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -61,7 +62,7 @@ pub(super) fn decide(view: &OrchestratorView<'_>, members: &MemberNumbers) -> Op
     if !has_settled(view, members) {
         return None;
     }
-    let chosen = choose_voters(view, members);
+    let chosen = choose_voters(view, members, has_departed);
     if chosen.is_empty() {
         // All nodes are being drained. The voters must remain until the end.
         return None;
@@ -96,13 +97,23 @@ fn is_gone(view: &OrchestratorView<'_>, number: u64) -> bool {
         || view.now.saturating_sub(view.orchestrator.leader_since) > view.settings().lost_after
 }
 
+/// Whether a node that is silent or stopping has left no data behind.
+pub(super) fn has_departed(node: &ClusterNode) -> bool {
+    node.shard.is_none() && !node.facts.is_witness
+}
+
 /// Chooses an odd number of voters, from live nodes if there are enough. A voter that is silent or about to stop is
-/// replaced but never just removed, since with fewer voters the next failure would weigh more. The exception is a
-/// smaller set that survives the loss of any zone, while the larger one does not.
+/// replaced if possible, and otherwise keeps its vote, since with fewer voters the next failure would weigh more. The voters
+/// become fewer only
 ///
-/// A majority of the voters follows the leader, so fewer silent voters are kept than live ones. Hence the chosen
-/// voters have a live majority, too.
-fn choose_voters(view: &OrchestratorView<'_>, members: &MemberNumbers) -> BTreeSet<u64> {
+/// * if the nodes that stay up would be no majority, or silent voters are lost. Three remain, so that the cluster can start
+///   again without any one node. One is enough if the others have `departed`.
+/// * if a smaller set survives the loss of any zone, while the larger one does not.
+pub(super) fn choose_voters(
+    view: &OrchestratorView<'_>,
+    members: &MemberNumbers,
+    departed: impl Fn(&ClusterNode) -> bool,
+) -> BTreeSet<u64> {
     let mut alive: Vec<VoterCandidate<'_>> = Vec::new();
     let mut silent: Vec<u64> = Vec::new();
     let mut drained: Option<u64> = None;
@@ -134,7 +145,18 @@ fn choose_voters(view: &OrchestratorView<'_>, members: &MemberNumbers) -> BTreeS
     // Silent voters are replaced before they count as a reason for more votes.
     let justified = (alive.len() | 1).max(members.voters.len());
     let count = (alive.len() + silent.len()).min(justified).min(view.settings().voters_max);
+    let silent_nodes = || silent.iter().map(|number| numbered.get(number));
+    let lost = silent_nodes().flatten().filter(|(id, _)| view.is_lost(*id)).count();
+    let count_min = if silent_nodes().all(|node| node.is_some_and(|(_, node)| departed(node))) { 1 } else { 3 };
+    let count = match alive.len() {
+        0 => count,
+        staying => count.min((2 * staying - 1).max(count_min)).min((staying + silent.len() - lost).max(3)),
+    };
     let count = count - usize::from(count.is_multiple_of(2) && count > 0);
+    // A stopping node can still commit the change.
+    silent.sort_by_key(|number| {
+        numbered.get(number).map_or((true, true), |(id, _)| (!view.is_alive(*id), view.is_lost(*id)))
+    });
     let missing = count.saturating_sub(alive.len());
     let mut chosen = spread_over_zones(alive, count);
     if missing == 0 {
@@ -236,11 +258,10 @@ mod tests {
                         node: *id,
                         incarnation: 1,
                         epoch: self.topology.epoch(),
-                        offset: Some(0),
                         contact: Default::default(),
-                        stream_epoch: None,
+                        state: Default::default(),
                     };
-                    self.orchestrator.handle_report(self.now, &self.topology, report);
+                    self.orchestrator.handle_report(self.now, &self.topology, &self.members, report);
                 }
                 let view =
                     OrchestratorView { orchestrator: &self.orchestrator, topology: &self.topology, now: self.now };

@@ -2,7 +2,10 @@
 //!
 //! A primary with the setting also asks the voters from time to time. Its lease ends [`reach`] after it last asked a
 //! majority with success. A voter calls a shard *quiet* once it has promised it nothing for longer than that. It counts from
-//! its own start and from the last change of the voters, as it knows nothing about earlier promises.
+//! the last change of the voters, as it knows nothing about the promises of earlier ones.
+//!
+//! A voter calls no shard quiet that it has not seen serve since its own start. If most voters were away, that shard may have
+//! stopped in order with nobody to record it.
 //!
 //! A shard that a majority calls quiet therefore has no lease. It cannot get one either if these voters know it as
 //! suspended: they refuse the earlier epochs, and nobody serves in the current one.
@@ -94,7 +97,7 @@ impl ShardLeases {
         let topology = &self.view.topology;
         let mut shards = BTreeSet::new();
         for (id, shard) in topology.shards() {
-            let promised_at = self.promise_times.by_shard.get(id).copied().unwrap_or_default();
+            let Some(&promised_at) = self.promise_times.by_shard.get(id) else { continue };
             let quiet_for = now.saturating_sub(promised_at.max(self.promise_times.since));
             if topology.abandon_delay(shard).is_some_and(|delay| quiet_for > promises::outlasting(reach(delay))) {
                 shards.insert((*id, shard.epoch));

@@ -95,6 +95,12 @@ impl Topology {
         Ok(())
     }
 
+    pub(super) fn stop_shard(&mut self, index: u64, id: ShardId, epoch: u64, last: u64) -> Result<(), ChangeError> {
+        self.suspend_shard(index, id, epoch)?;
+        self.get_shard(id)?.stopped_in = Some(last);
+        Ok(())
+    }
+
     pub(super) fn abandon_shard(&mut self, index: u64, id: ShardId, epoch: u64) -> Result<(), ChangeError> {
         let shard = self.shard_of_epoch(id, epoch)?;
         ensure(!shard.has_valid_primary(), || ChangeError::ShardInUse(id))?;
@@ -107,6 +113,7 @@ impl Topology {
         }
         let slots = self.slots_of(id);
         self.abandonment.slots_total += slots.len() as u64;
+        self.given_up_at = index;
         slots.iter().for_each(|slot| self.slots.set(slot, None));
         // Slots that an operator has placed would remain without an owner.
         self.manual_slots = self.manual_slots.iter().filter(|slot| !slots.contains(*slot)).collect();

@@ -73,6 +73,8 @@ pub enum TopologyChange {
     SetAbandonDelay { node: Id, incarnation: u64, after: Duration },
     /// Ends this epoch of a shard. No member serves until one is promoted.
     SuspendShard { shard: ShardId, epoch: u64 },
+    /// Like `SuspendShard`, and records that the primary has stopped in order in the epoch `last`.
+    StopShard { shard: ShardId, epoch: u64, last: u64 },
     /// Removes a shard in which no member serves in this epoch. Its slots become unowned, and their data is lost.
     AbandonShard { shard: ShardId, epoch: u64 },
     /// Records the users in a node's configuration, and sets those that it has edited. It is refused unless
@@ -118,6 +120,11 @@ pub enum ChangeError {
     /// No other member has all acknowledged writes.
     #[error("node {0} has the only complete copy of shard {1}")]
     LastCopy(Id, ShardId),
+    /// A drain would leave too few nodes for even one shard with its replicas.
+    #[error(
+        "too few nodes would remain for cluster-replicas {wanted}. Add a node, or first run: larder cluster replicas {possible}"
+    )]
+    TooFewNodes { wanted: u8, possible: usize },
     /// The shard has a newer epoch.
     #[error("epoch {epoch} of shard {shard} is no longer current")]
     StaleEpoch { shard: ShardId, epoch: u64 },
@@ -222,12 +229,28 @@ impl Topology {
                 self.set_abandon_delay(*node, *incarnation, *after)?;
             }
             TopologyChange::SuspendShard { shard, epoch } => self.suspend_shard(index, *shard, *epoch)?,
+            TopologyChange::StopShard { shard, epoch, last } => self.stop_shard(index, *shard, *epoch, *last)?,
             TopologyChange::AbandonShard { shard, epoch } => self.abandon_shard(index, *shard, *epoch)?,
         }
         self.abandonment.prune(&self.nodes);
         self.shards.values_mut().filter(|shard| shard.has_quorum()).for_each(|shard| shard.eligible.clear());
         self.epoch = index;
         Ok(())
+    }
+
+    /// Returns the error for a requested change: that of [`Topology::apply`], or a refusal of what the cluster could not
+    /// carry out.
+    pub fn rejection_of(&self, change: &TopologyChange) -> Option<ChangeError> {
+        let mut trial = self.clone();
+        if let Err(error) = trial.apply(self.epoch + 1, change) {
+            return Some(error);
+        }
+        let TopologyChange::SetLeaving { node, is_leaving: true } = change else { return None };
+        self.nodes.get(node)?.shard?;
+        let remaining = trial.nodes.values().filter(|node| !node.is_leaving && !node.facts.is_witness).count();
+        let possible = remaining.checked_sub(1)?;
+        let wanted = self.replicas_wanted;
+        (possible < usize::from(wanted)).then_some(ChangeError::TooFewNodes { wanted, possible })
     }
 
     fn join(&mut self, index: u64, id: Id, number: Option<u64>, facts: &NodeFacts) -> Result<(), ChangeError> {
@@ -332,6 +355,7 @@ impl Topology {
             in_sync: primary_only,
             eligible,
             epoch: index,
+            stopped_in: None,
         };
         self.shards.insert(id, shard);
         Ok(())
@@ -409,6 +433,7 @@ impl Topology {
         shard.replicas.insert(old);
         shard.replicas.remove(&node);
         shard.epoch = index;
+        shard.stopped_in = None;
         Ok(())
     }
 
@@ -500,8 +525,10 @@ impl Topology {
             self.cancel_moves_of(id);
             self.slots_of(id).iter().for_each(|slot| self.slots.set(slot, None));
             self.shards.remove(&id);
+            self.given_up_at = index;
             return;
         };
+        shard.stopped_in = None;
         shard.primary = next;
         shard.epoch = index;
         shard.replicas.remove(&next);

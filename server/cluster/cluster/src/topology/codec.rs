@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The version in which changes and topologies are written.
-const VERSION: u8 = 10;
+const VERSION: u8 = 11;
 
 // The versions that stored logs may have. Each is named by what the next one adds.
 const VERSION_WITHOUT_MANUAL: u8 = 2;
@@ -23,6 +23,7 @@ const VERSION_WITHOUT_USERS: u8 = 3;
 const VERSION_WITHOUT_TLS: u8 = 4;
 const VERSION_WITHOUT_ABANDONMENT: u8 = 5;
 const VERSION_WITHOUT_CONFIGURATIONS: u8 = 6;
+const VERSION_WITHOUT_STOPS: u8 = 10;
 
 const WRONG_SLOT: DecodeError = DecodeError::Invalid("invalid slot number");
 
@@ -108,6 +109,9 @@ pub fn encode_change(change: &TopologyChange) -> Vec<u8> {
         TopologyChange::SuspendShard { shard, epoch } => {
             to.byte(25).number(shard.0.into()).number(*epoch);
         }
+        TopologyChange::StopShard { shard, epoch, last } => {
+            to.byte(29).number(shard.0.into()).number(*epoch).number(*last);
+        }
         TopologyChange::AbandonShard { shard, epoch } => {
             to.byte(26).number(shard.0.into()).number(*epoch);
         }
@@ -191,6 +195,7 @@ pub fn decode_change(bytes: &[u8]) -> Result<TopologyChange, DecodeError> {
             edits: read_users(from)?,
             users_digest: from.number()?,
         },
+        29 => TopologyChange::StopShard { shard: read_shard(from)?, epoch: from.number()?, last: from.number()? },
         _ => return Err(DecodeError::Invalid("unknown type of change")),
     };
     from.end()?;
@@ -247,6 +252,10 @@ impl Topology {
             });
         });
         self.edit_log.write(&mut to);
+        to.number(self.given_up_at);
+        for shard in self.shards.values() {
+            to.flag(shard.stopped_in.is_some()).number(shard.stopped_in.unwrap_or(0));
+        }
         to.0
     }
 
@@ -309,6 +318,12 @@ impl Topology {
             topology.user_configurations = configurations?.into_iter().collect();
             topology.edit_log = EditLog::read(from)?;
         }
+        if version > VERSION_WITHOUT_STOPS {
+            topology.given_up_at = from.number()?;
+            for shard in topology.shards.values_mut() {
+                shard.stopped_in = from.flag()?.then_some(from.number()?);
+            }
+        }
         from.end()?;
         Ok(topology)
     }
@@ -316,7 +331,9 @@ impl Topology {
 
 fn check_version(from: &mut ByteReader<'_>) -> Result<u8, DecodeError> {
     match from.byte()? {
-        version @ (VERSION_WITHOUT_MANUAL..=VERSION_WITHOUT_CONFIGURATIONS | VERSION) => Ok(version),
+        version @ (VERSION_WITHOUT_MANUAL..=VERSION_WITHOUT_CONFIGURATIONS | VERSION_WITHOUT_STOPS | VERSION) => {
+            Ok(version)
+        }
         found => Err(DecodeError::Version { found, known: VERSION }),
     }
 }
@@ -357,6 +374,7 @@ fn read_shard_with_members(from: &mut ByteReader<'_>) -> Result<(ShardId, Shard)
             in_sync: members()?,
             eligible: members()?,
             quorum_members: members()?,
+            stopped_in: None,
         },
     ))
 }

@@ -68,18 +68,6 @@ impl Log {
 }
 
 #[test]
-fn only_a_new_start_of_another_member_is_a_restart() {
-    let mut log = Log::of_two_shards();
-    let before = log.0.clone();
-    log.make(join(5));
-    assert!(!log.0.has_restart_since(&before, id(1)), "a new node has made no promises");
-    let facts = NodeFacts { incarnation: 2, ..facts() };
-    log.make(TopologyChange::Join { node: id(2), number: None, facts });
-    assert!(log.0.has_restart_since(&before, id(1)));
-    assert!(!log.0.has_restart_since(&before, id(2)));
-}
-
-#[test]
 fn edits_of_users_that_have_changed_meanwhile_are_refused() {
     let mut log = Log::of_two_shards();
     let configure = |node: u8, rules: &str, topology: &Topology| {
@@ -540,9 +528,9 @@ proptest! {
 #[test]
 fn a_newer_version_is_reported() {
     let mut bytes = encode_change(&join(1));
-    bytes[0] = 11;
+    bytes[0] = 12;
     let error = decode_change(&bytes).unwrap_err().to_string();
-    assert_eq!(error, "it has format 11, which this version of Larder cannot read (it writes format 10)");
+    assert_eq!(error, "it has format 12, which this version of Larder cannot read (it writes format 11)");
 }
 
 #[test]

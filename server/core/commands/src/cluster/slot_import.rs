@@ -15,6 +15,9 @@ pub fn import(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let source = args.peek().and_then(peer::parse_id);
     let is_peer = peer::is_authenticated(cx, args, ProofPurpose::Import)?;
     let (Some(source), true) = (source, is_peer) else { return Err(refusal) };
+    if cx.engine.life.is_sealed() {
+        return Err(ErrorReply::text("ERR this node is stopping"));
+    }
     cx.session.cluster.import_source = Some(source);
     cx.session.log_in_node(SessionKind::SlotImport);
     cx.engine.cluster.add_import(source, &cx.session.client);

@@ -1,10 +1,12 @@
 //! Saving snapshots, and shutting down the node.
 
 use super::*;
+use larder_engine::context::Wait;
+use larder_engine::life::{SavePolicy, StopRequest};
 use larder_engine::saving::SaveInProgress;
+use larder_engine::session::Pending;
 use larder_operations::aof::rewrite;
-use larder_operations::{departure, saving};
-use std::sync::atomic::Ordering::Relaxed;
+use larder_operations::saving;
 
 pub const LASTSAVE: Command = Command {
     name: "LASTSAVE",
@@ -108,7 +110,6 @@ pub const SHUTDOWN: Command = Command {
         token("force", "FORCE").since("7.0.0").optional(),
         token("abort", "ABORT").since("7.0.0").optional(),
     ],
-    scope: LockScope::Exclusive,
     flags: ADMIN.union(Flags::NO_MULTI).union(Flags::ALLOW_BUSY),
     ..SERVER
 };
@@ -119,44 +120,34 @@ fn shutdown(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         if cx.engine.cluster.is_leaving() {
             return Err(ErrorReply::text("ERR The shutdown cannot be aborted: the cluster is replacing this node."));
         }
-        // Outside a cluster, a shutdown takes effect at once.
+        // Outside a cluster, a shutdown waits for nothing but its save.
         return Err(ErrorReply::text("ERR No shutdown in progress."));
     }
     let is_busy = cx.engine.barrier.is_busy();
     if is_busy && options.save != Some(false) {
         return Err(larder_request::error_reply::BUSY);
     }
-    let saves = match options.save {
-        Some(saves) => saves,
-        None => !cx.engine.settings.save().is_empty(),
-    };
-    // The final snapshot is written after all connections are closed. Saving once before that shows whether it can be
-    // written. If not, the node keeps running and no data is lost.
-    if saves && !cx.engine.loading.is_on() {
-        match saving::save(cx.engine) {
-            Ok(Ok(())) | Err(SaveInProgress) => {}
-            Ok(Err(_)) if options.force => {}
-            Ok(Err(_)) => return Err(ErrorReply::text("ERR Errors trying to SHUTDOWN. Check logs.")),
-        }
+    let life = &cx.engine.life;
+    let cancellations = cx.session.pending.take_shutdown().unwrap_or_else(|| {
+        tracing::info!(client = %cx.session.client.address, "a client requested a shutdown");
+        let save = match options.save {
+            None => SavePolicy::Configured,
+            Some(true) => SavePolicy::Always,
+            Some(false) => SavePolicy::Never,
+        };
+        life.request_stop(StopRequest { save, is_urgent: options.now, is_forced: options.force })
+    });
+    if is_busy {
+        // The script keeps the node from handing anything over.
+        cx.engine.stop();
+        return Ok(Done::Close);
     }
-    if cx.engine.replication.has_aof_failed() && options.save != Some(false) && !options.force {
+    if life.lock().cancellations > cancellations {
         return Err(ErrorReply::text("ERR Errors trying to SHUTDOWN. Check logs."));
     }
-    tracing::info!(client = %cx.session.client.address, "a client requested a shutdown");
-    *cx.engine.saves.saves_at_shutdown.lock() = Some(saves);
-    cx.engine.saves.is_shutdown_urgent.store(options.now, Relaxed);
-    match cx.engine.itself().filter(|node| node.cluster.is_on() && !options.now && !is_busy) {
-        Some(node) => {
-            let leave = move || {
-                departure::leave_cluster(&node);
-                node.stop_with_save(saves);
-            };
-            let started = std::thread::Builder::new().name("larder-leave".into()).spawn(leave);
-            started.map_err(|error| ErrorReply::owned(format!("ERR Errors trying to SHUTDOWN: {error}")))?;
-        }
-        None => cx.engine.stop_with_save(saves),
-    }
-    Ok(Done::Close)
+    // The end of the node closes the connection, and a cancelled stop wakes it.
+    cx.session.pending = Pending::Shutdown(cancellations);
+    Ok(Done::Wait(Wait::Until(u64::MAX)))
 }
 
 #[derive(Default)]

@@ -2,7 +2,6 @@
 
 use crate::table;
 use larder_operations::tick;
-use larder_pipeline::dispatch;
 use larder_pipeline::testing::TestClient;
 use larder_store::{Eviction, StoreOptions};
 use std::sync::atomic::Ordering::Relaxed;
@@ -277,9 +276,8 @@ fn shutdown_ends_the_node_without_a_reply() {
     }
     assert!(!client.node.is_stopping());
     client.check("SHUTDOWN NOSAVE NOW FORCE", "");
-    assert!(!client.node.saves_last());
+    client.carry_out_stop();
     assert!(client.node.is_stopping());
-    assert_eq!(client.ended, dispatch::BatchEnd::Close);
 }
 
 #[test]

@@ -33,7 +33,7 @@ const WINDOW_MS: u64 = 2000;
 const MIGRATING_SECONDS: u64 = 30;
 
 /// How long a stopping node waits for such clients to disconnect, in seconds. They do so after half of it.
-pub const MOVING_SECONDS: u64 = 2;
+pub const MOVING_SECONDS: u64 = larder_cluster::life::LINGER_MAX.as_secs();
 
 /// How long a planned failover takes at most, in seconds.
 const HAND_OVER_SECONDS: u64 = 2;

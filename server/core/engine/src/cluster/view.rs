@@ -258,7 +258,11 @@ fn slot_ranges(topology: &Topology) -> Vec<SlotRange> {
 impl Cluster {
     /// For a node with this id, or outside a cluster without one.
     pub fn new(me: Option<Id>, clock: Arc<dyn Clock>) -> Cluster {
-        let incarnation = random_incarnation();
+        Cluster::with_incarnation(me, random_incarnation(), clock)
+    }
+
+    /// Like [`Cluster::new`]. No other start of the node may have this incarnation.
+    pub fn with_incarnation(me: Option<Id>, incarnation: u64, clock: Arc<dyn Clock>) -> Cluster {
         let view = ClusterView::new(0, (me.unwrap_or(Id::new([0; 20])), incarnation), Topology::default());
         Cluster {
             me: me.map(RwLock::new),

@@ -481,7 +481,6 @@ impl Replication {
     pub fn attach_aof(&self, store: &Store) -> AofPosition {
         self.start_recording(store);
         let mut state = self.state.lock();
-        self.state_lead(&mut state, true);
         state.last_aof_epoch += 1;
         let epoch = state.last_aof_epoch;
         let offset = state.buffer.end();

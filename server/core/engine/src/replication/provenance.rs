@@ -1,8 +1,8 @@
-//! Where the data of a cluster node comes from, and how its stream continues after a restart from append-only files.
+//! Where the data of a cluster node comes from, and how its stream continues after a restart.
 //!
 //! When all members of a shard have restarted, the one with the most data becomes the primary. Offsets alone do not say
-//! which that is: a replaced primary may be ahead in a history that its shard has left. So a primary with an append-only
-//! file states each of its epochs in the stream, and members compare the epoch first, as Raft compares terms.
+//! which that is: a replaced primary may be ahead in a history that its shard has left. So a primary states each of its
+//! epochs in the stream, snapshots record the last one, and members compare the epoch first, as Raft compares terms.
 //!
 //! A restored node is **dormant** until it has a role. It expires and records nothing, so it keeps the replication id
 //! and the offset of its files, which others can compare and continue.
@@ -30,7 +30,7 @@ pub struct ShardEpoch {
 /// Where the node's data comes from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Provenance {
-    /// From a snapshot, or from a primary without an append-only file.
+    /// From files that do not say, or from no shard.
     #[default]
     Unknown,
     /// The node has discarded the data of its former shard, so its offset says nothing.
@@ -135,7 +135,7 @@ impl Replication {
             self.wake(&mut state);
         }
         self.update_refusals(&state);
-        self.state_lead(&mut state, false);
+        state.state_lead();
         drop(state);
         self.apply_role(store);
     }
@@ -149,9 +149,10 @@ impl Replication {
             return false;
         }
         let has_woken = self.wake(&mut state);
-        let has_aof = state.aof.is_some();
-        self.state_lead(&mut state, has_aof);
-        if has_aof && syncs_always {
+        state.final_epoch = None;
+        state.has_ended = false;
+        state.state_lead();
+        if state.aof.is_some() && syncs_always {
             self.batch_duties.fetch_or(HOLD_REPLIES, Relaxed);
         }
         drop(state);
@@ -172,6 +173,7 @@ impl Replication {
         state.lead = None;
         state.has_discarded = true;
         state.final_epoch = None;
+        state.has_ended = false;
         state.disconnect_replicas();
         self.restart_aof(&mut state);
         drop(state);
@@ -211,23 +213,20 @@ impl Replication {
         store.set_replica(!is_primary);
         store.report_expiry_and_eviction(records_writes);
     }
-
-    /// Makes the primary's epoch the provenance of what follows in the stream. Without an append-only file, it only
-    /// withdraws the statement of an earlier primary.
-    pub(super) fn state_lead(&self, state: &mut ReplicationState, has_aof: bool) {
-        let Some(lead) = state.lead.filter(|_| state.dormancy.is_none() && state.upstream.is_none()) else { return };
-        let next = if has_aof { Provenance::Shard(lead) } else { Provenance::Unknown };
-        let before = std::mem::replace(&mut state.provenance, next);
-        if before != next && (has_aof || matches!(before, Provenance::Shard(_))) {
-            let statement = next.statement();
-            let mut bytes = Vec::new();
-            push_command(&mut bytes, [&b"REPLCONF"[..], b"CAPA", statement.as_bytes()].into_iter());
-            state.buffer.push(&bytes);
-        }
-    }
 }
 
 impl ReplicationState {
+    /// Makes the primary's epoch the provenance of what follows in the stream.
+    fn state_lead(&mut self) {
+        let Some(lead) = self.lead.filter(|_| self.dormancy.is_none() && self.upstream.is_none()) else { return };
+        let next = Provenance::Shard(lead);
+        if std::mem::replace(&mut self.provenance, next) != next && self.is_active {
+            let mut bytes = Vec::new();
+            push_command(&mut bytes, [&b"REPLCONF"[..], b"CAPA", next.statement().as_bytes()].into_iter());
+            self.buffer.push(&bytes);
+        }
+    }
+
     /// Returns whether the node was waiting for a role.
     pub(super) fn end_wait_for_role(&mut self) -> bool {
         self.dormancy.take_if(|dormancy| *dormancy == Dormancy::AwaitsRole).is_some()

@@ -170,6 +170,7 @@ impl Replication {
         state.history = ReplicationHistory { ancestry, ..ReplicationHistory::new(id) };
         self.restart_buffer(&mut state, offset);
         state.provenance = Provenance::Unknown;
+        state.final_epoch = None;
         state.selected_db = Some(db);
         state.is_active = true;
         state.end_wait_for_role();
@@ -183,6 +184,7 @@ impl Replication {
         state.history = ReplicationHistory::new(random_id());
         self.restart_buffer(&mut state, 0);
         state.provenance = Provenance::Unknown;
+        state.final_epoch = None;
         state.is_active = false;
         state.disconnect_replicas();
     }
@@ -339,6 +341,7 @@ impl Replication {
         self.generation.store(state.generation, Relaxed);
         self.acked.iter().for_each(|acked| acked.store(0, Relaxed));
         state.former_primary = None;
+        state.has_ended = false;
         if target.is_some() {
             state.completeness = Completeness::Unknown;
         }

@@ -57,6 +57,8 @@ pending! {
     HotList(u64): hot_list, take_hot_list;
     /// The survey of all keys that it has requested.
     Survey(AwaitedSurvey): survey, take_survey;
+    /// The end of the node, for `SHUTDOWN`. It has failed once more stops than these were cancelled.
+    Shutdown(u64): shutdown, take_shutdown;
     /// Something that a feature does.
     Feature(Arc<dyn Awaited>): feature, take_feature;
     /// A snapshot that captures a long string before the command changes its key.

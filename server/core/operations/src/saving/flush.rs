@@ -101,6 +101,18 @@ pub(crate) fn empty_snapshot(engine: &Engine) -> Result<(), FileIoError> {
     result
 }
 
+/// Like [`empty_snapshot`], but first gives the snapshot a second name if it is the node's own and has keys. Returns that name.
+pub(crate) fn set_snapshot_aside(engine: &Engine) -> Result<Option<PathBuf>, FileIoError> {
+    let path = PathBuf::from(&engine.settings.dbfilename());
+    let mut aside = None;
+    if engine.saves.file_locks.is_known(&path) && File::open(&path).is_ok_and(|file| may_have_keys(&file)) {
+        let name = files::backup_path(&path, "kept", engine.clock.now_ms() / 1000);
+        files::keep_backup(&path, &name).map_err(FileIoError::new("cannot set aside", &path))?;
+        aside = Some(std::path::absolute(&name).unwrap_or(name));
+    }
+    empty_snapshot(engine).map(|()| aside)
+}
+
 fn remove(engine: &Engine, path: &Path) -> io::Result<()> {
     engine.saves.file_locks.back_up_unknown(path, engine.clock.now_ms())?;
     fs::remove_file(path)?;

@@ -3,6 +3,7 @@
 use super::*;
 use crate::snapshot::{SnapshotContent, file_metadata, start_snapshot};
 use crate::{loading, slot_keys, snapshot};
+use larder_engine::life::{SavePolicy, StopRequest};
 use larder_engine::saving::SnapshotSaver;
 use larder_persist::rdb::RdbLimits;
 use larder_persist::rdb::file::{FileReader, RdbEvent};
@@ -697,15 +698,30 @@ fn a_file_that_cannot_be_written_leaves_the_old_one_and_the_node() {
     fs::create_dir(&beside).unwrap();
     node.client.run("SET a 2");
     assert!(node.client.run("SAVE").starts_with("-ERR cannot create "));
+    node.client.check("SHUTDOWN SAVE", "");
+    node.client.carry_out_stop();
     node.client.check("SHUTDOWN SAVE", "-ERR Errors trying to SHUTDOWN. Check logs.");
     assert!(!node.client.node.is_stopping());
     assert!(node.client.run("INFO persistence").contains("\r\nrdb_last_bgsave_status:err\r\n"));
     assert_eq!(fs::read(&node.path).unwrap(), old);
     fs::remove_dir(&beside).unwrap();
     node.client.check("SHUTDOWN SAVE", "");
-    assert!(node.client.node.is_stopping() && node.client.node.saves_last());
-    save_last(&node.client.node).unwrap();
+    node.client.carry_out_stop();
+    assert!(node.client.node.is_stopping());
     assert_ne!(fs::read(&node.path).unwrap(), old);
+}
+
+#[test]
+fn a_stop_saves_once_and_runs_no_write_after_that() {
+    let mut node = OnDisk::new("once");
+    let mut writer = node.client.connect();
+    writer.check("SET a 1", "+OK");
+    node.client.check("SHUTDOWN SAVE", "");
+    node.client.carry_out_stop();
+    writer.check("SET a 2", "");
+    save_last(&node.client.node, true).unwrap();
+    assert_eq!(node.client.node.saves.status(0).count, 1);
+    assert_eq!(loaded(&fs::read(&node.path).unwrap()).len(), 1);
 }
 
 #[test]
@@ -788,9 +804,9 @@ fn a_signal_does_not_override_shutdown_nosave() {
     let mut node = OnDisk::new("nosave");
     node.client.run("SET a 1");
     node.client.check("SHUTDOWN NOSAVE", "");
-    assert!(!saves_on(&node.client.node, &["save"]));
-    // The signal may also have been handled first.
-    node.client.node.stop_with_save(true);
-    save_last(&node.client.node).unwrap();
+    let engine = node.client.node.clone();
+    engine.life.ensure_stop(StopRequest { save: SavePolicy::Always, ..StopRequest::default() });
+    node.client.carry_out_stop();
+    save_last(&engine, crate::life::writes_snapshot(&engine)).unwrap();
     assert!(!node.path.exists());
 }

@@ -20,7 +20,8 @@ const POP_TIMEOUT_MS_MIN: u64 = 10_000;
 
 /// Refuses a pop that cannot reach `quorum`. It would remove an element, and reply with an error in its place.
 pub(super) fn admit_pop(view: &ClusterView, durability: Durability) -> Result<(), ErrorReply> {
-    if durability == Durability::Quorum && view.own_shard().is_some_and(|shard| !shard.has_quorum()) {
+    if durability == Durability::Quorum && view.own_shard().is_some_and(|shard| !view.topology.has_write_quorum(shard))
+    {
         return Err(ErrorReply::text(
             "NOREPLICAS Too few replicas are in sync for durability quorum; nothing was removed",
         ));
@@ -54,6 +55,10 @@ impl Call<'_> {
         if to == start || session.is_primary() {
             return;
         }
+        // A shard that lacks its replicas refuses clients at `quorum`, but takes slots.
+        let is_alone = || self.engine.cluster.view().own_shard().is_some_and(|shard| shard.replicas.is_empty());
+        let durability =
+            if session.kind == SessionKind::SlotImport && is_alone() { Durability::Async } else { durability };
         let is_cluster_wide = run.is_some_and(awaits_synced_replicas);
         let mark = match run {
             // Everything that the command may have seen precedes the current end of the stream.

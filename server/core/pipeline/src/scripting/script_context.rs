@@ -356,7 +356,8 @@ impl ScriptHost for ScriptContext<'_, '_> {
             self.long_run.poll(engine.clock.now_ms());
         }
         // If a snapshot is written at the end, it must not contain half of a script's writes.
-        let may_be_cut = !self.state.has_written || engine.is_stopping() && !engine.saves_last();
+        let may_be_cut =
+            !self.state.has_written || engine.is_stopping() && !larder_operations::life::writes_snapshot(engine);
         let is_long = spent >= STOPPED_AFTER || self.overdue.is_some() && may_be_cut;
         if is_long && engine.scripts.are_stopping() {
             return Some("ERR Script stopped because the server is shutting down".into());

@@ -326,7 +326,7 @@ fn other_commands_get_busy_during_a_long_script() {
         // If the script ends now, the next command of the other node runs, and must do so in the right database.
         assert_eq!(forwarder.call_within("SELECT 1", &mut pass), b"+OK\r\n");
         drop(pass);
-        engine.stop_with_save(false);
+        engine.stop();
         let reply = runs.join().unwrap();
         assert!(reply.starts_with("-ERR Script stopped because the server is shutting down"), "{reply}");
     });

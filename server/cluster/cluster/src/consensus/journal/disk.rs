@@ -68,6 +68,17 @@ impl LockedFolder {
     }
 }
 
+/// Reserves room behind the end of a file. A node whose disk is full then follows the log for long enough to hand its shard
+/// or its slots over.
+#[cfg(all(target_os = "linux", not(miri)))]
+fn reserve_room(file: &File) {
+    const RESERVE_BYTES: u64 = 64 << 10;
+    if let Ok(data) = file.metadata() {
+        // Without the reserve, the log works until the disk is full.
+        let _ = rustix::fs::fallocate(file, rustix::fs::FallocateFlags::KEEP_SIZE, data.len(), RESERVE_BYTES);
+    }
+}
+
 /// Takes the access of other users away from files that were restored, or written by an older version.
 #[cfg(unix)]
 fn make_files_private(folder: &Path) {
@@ -96,7 +107,11 @@ impl Disk for LockedFolder {
     }
 
     fn append(&mut self, name: &str, bytes: &[u8]) -> io::Result<()> {
-        self.file(name)?.write_all(bytes)
+        let file = self.file(name)?;
+        file.write_all(bytes)?;
+        #[cfg(all(target_os = "linux", not(miri)))]
+        reserve_room(file);
+        Ok(())
     }
 
     fn sync(&mut self, name: &str) -> io::Result<()> {

@@ -5,6 +5,8 @@ use crate::bus::{ChangeOutcome, Message};
 use crate::consensus::journal::simulated::SimulatedDisk;
 use crate::control_plane::{ControlError, ControlOutput, ControlPlane, ControlRequest, TICK};
 use crate::id::{Id, ShardId};
+use crate::life::LeaderAnswer;
+use crate::node_state::{NodeState, StopIntent};
 use crate::shard_lease::{LeaseMessage, ShardLeases};
 use crate::topology::{Shard, Topology, TopologyChange};
 use larder_wire::slot::Slot;
@@ -166,11 +168,11 @@ impl Host {
         }
         if now >= self.tick_at {
             self.tick_at = now + self.real_time(TICK);
-            self.control.tick(clock, Some(0), self.leases.primary_contact(clock));
-            // A node may exit before it asks again, and still report until then.
-            if self.is_stopping && !self.may_stop {
-                self.may_stop = self.control.prepare_stop(clock).is_some_and(|impact| !impact.should_wait());
-            }
+            let intent = if self.is_stopping { StopIntent::Stops } else { StopIntent::Stays };
+            self.control.tick(clock, NodeState { intent, ..NodeState::default() }, self.leases.primary_contact(clock));
+            // A node may exit some time after the answer, and still report until then.
+            self.may_stop |=
+                matches!(self.control.stop_answer(clock), LeaderAnswer::Given(impact) if !impact.should_wait());
         }
         for input in self.inbox.drain(..) {
             match input {

@@ -88,15 +88,13 @@ fn three_of_five_voters(seed: u64) -> (SimulatedCluster, Node) {
     (world, leader)
 }
 
-/// Lets two nodes join, and expects the leader to lose its vote.
+/// Lets two nodes join, and returns the voters afterwards.
 #[track_caller]
-fn expect_replacement_of_the_leader(world: &mut SimulatedCluster, leader: Node) {
-    let number = MemberId(world.hosts[&leader].control.me.number);
+fn voters_after_two_joins(world: &mut SimulatedCluster, leader: Node) -> BTreeSet<MemberId> {
     (6..=7).for_each(|node| world.join(node));
     world.run_for(secs(15));
     assert!(world.joining.is_empty(), "nodes {:?} have not joined", world.joining);
-    let voters = world.hosts[&leader].control.members().voters;
-    assert!(!voters.contains(&number), "{number:?} is still one of {voters:?}");
+    world.hosts[&leader].control.members().voters
 }
 
 #[test]
@@ -105,7 +103,9 @@ fn a_stopping_leader_does_not_hand_over_to_a_dead_voter() {
         let (mut world, leader) = three_of_five_voters(seed);
         // The majority depends on the leader, so it waits for a replacement.
         world.host(leader).is_stopping = true;
-        expect_replacement_of_the_leader(&mut world, leader);
+        let voters = voters_after_two_joins(&mut world, leader);
+        assert_eq!(voters, (3..=7).map(MemberId).collect(), "the new nodes have replaced the dead ones");
+        assert!(world.hosts[&leader].may_stop && world.leader() != Some(leader));
     }
 }
 
@@ -115,7 +115,9 @@ fn a_drained_leader_does_not_hand_over_to_a_dead_voter() {
         let (mut world, leader) = three_of_five_voters(seed);
         world.submit(ControlRequest::Change(TopologyChange::SetLeaving { node: id(leader), is_leaving: true }));
         world.run_for(secs(1));
-        expect_replacement_of_the_leader(&mut world, leader);
+        let number = MemberId(world.hosts[&leader].control.me.number);
+        let voters = voters_after_two_joins(&mut world, leader);
+        assert!(!voters.contains(&number), "{number:?} is still one of {voters:?}");
     }
 }
 

@@ -120,11 +120,10 @@ impl ThreeShards {
                 node: id(node),
                 incarnation: 1,
                 epoch,
-                offset: Some(0),
                 contact: PrimaryContact::default(),
-                stream_epoch: None,
+                state: Default::default(),
             };
-            self.orchestrator.handle_report(now, &self.topology, report);
+            self.orchestrator.handle_report(now, &self.topology, &MemberNumbers::default(), report);
             if let Some(quiet) = self.leases[&node].quiet_shards(now) {
                 self.orchestrator.note_quiet_shards(now, id(node), quiet);
             }
@@ -220,14 +219,23 @@ fn a_promise_just_before_the_suspension_delays_the_abandonment() {
 }
 
 #[test]
-fn a_restarted_voter_waits_for_the_promises_that_it_has_forgotten() {
+fn a_shard_is_awaited_unless_most_voters_have_seen_it_serve_since_their_start() {
     let mut cluster = ThreeShards::start(Some(DELAY));
     cluster.unreachable = BTreeSet::from([1]);
     cluster.run(11_000);
     cluster.unreachable.insert(2);
     cluster.leases.insert(2, ShardLeases::new(cluster.now, (id(2), 1), true).with_abandon_delay(Some(DELAY)));
-    cluster.run(8000);
+    cluster.run(60_000);
     assert!(cluster.topology.shard(SHARD).unwrap().has_valid_primary());
-    cluster.run(2000);
-    assert_eq!(cluster.topology.shard(SHARD), None);
+}
+
+#[test]
+fn a_shard_that_has_stopped_in_order_is_awaited() {
+    let mut cluster = ThreeShards::start(Some(DELAY));
+    cluster.unreachable = BTreeSet::from([1, 2]);
+    cluster.run(4000);
+    let epoch = cluster.topology.shard(SHARD).unwrap().epoch;
+    cluster.apply(&TopologyChange::StopShard { shard: SHARD, epoch, last: epoch });
+    cluster.run(60_000);
+    assert!(cluster.is_suspended());
 }

@@ -57,11 +57,10 @@ impl GrowingCluster {
                 node: *node,
                 incarnation: 1,
                 epoch,
-                offset: Some(0),
                 contact: Default::default(),
-                stream_epoch: None,
+                state: Default::default(),
             };
-            self.orchestrator.handle_report(self.now, &self.topology, report);
+            self.orchestrator.handle_report(self.now, &self.topology, &MemberNumbers::default(), report);
         }
         let members = MemberNumbers { voters: BTreeSet::from([1]), ..MemberNumbers::default() };
         for proposed in self.orchestrator.decide(self.now, &self.topology, &members) {

@@ -6,6 +6,7 @@ mod leases;
 
 use super::super::{MemberNumbers, NodeReport, Orchestrator, OrchestratorSettings, ProposedChange, VoterChange};
 use crate::id::{Id, ShardId};
+use crate::node_state::{CopyPosition, NodeState, StopIntent};
 use crate::shard_lease::{LeaseView, ShardLeases};
 use crate::topology::{NodeEndpoint, NodeFacts, Shard, Topology, TopologyChange};
 use larder_testing::Random;
@@ -115,9 +116,15 @@ struct SimulatedNode {
 }
 
 impl SimulatedNode {
-    /// The position of the node in the stream of its shard.
-    fn offset(&self) -> Option<u64> {
-        (!self.is_loading).then_some(self.writes.len() as u64)
+    fn state(&self, now: Duration) -> NodeState {
+        let position = CopyPosition { offset: self.writes.len() as u64, ..CopyPosition::default() };
+        let intent = match self.stops_at {
+            None => StopIntent::Stays,
+            // As in the control plane, nodes that stop together first learn of each other.
+            Some(at) if at.saturating_sub(now) > Duration::from_secs(9) => StopIntent::Stops,
+            Some(_) => StopIntent::Vacates,
+        };
+        NodeState { position, is_loading: self.is_loading, intent, ..NodeState::default() }
     }
 }
 
@@ -297,20 +304,12 @@ impl World {
         self.node(id).stops_at.get_or_insert(until);
     }
 
-    /// A stopping node asks the leader to take its slots, and ends once it has no shard or is out of time.
+    /// A stopping node ends once it has no shard or is out of time.
     fn continue_stop(&mut self, id: Id) {
         let node = &self.nodes[&id];
         let Some(until) = node.stops_at else { return };
         if self.now >= until || !node.view.is_primary(id) {
-            return self.kill(id);
-        }
-        let incarnation = node.facts.incarnation;
-        if self.leader.as_ref().is_some_and(|(leader, _)| self.reaches(id, *leader))
-            && let Some((_, orchestrator)) = &mut self.leader
-        {
-            orchestrator.prepare_stop(self.now, &self.truth, &self.members, (id, incarnation));
-            // After a refusal it waits for its deadline, which gives other events more time.
-            let _ = orchestrator.fail_over(self.now, &self.truth, id, false);
+            self.kill(id);
         }
     }
 
@@ -371,12 +370,11 @@ impl World {
                 node: id,
                 incarnation: node.facts.incarnation,
                 epoch: node.view.epoch(),
-                offset: node.offset(),
                 contact: node.leases.primary_contact(node.clock(self.now)),
-                stream_epoch: None,
+                state: node.state(self.now),
             };
             let Some((_, orchestrator)) = &mut self.leader else { return };
-            let reply = orchestrator.handle_report(self.now, &self.truth, report);
+            let reply = orchestrator.handle_report(self.now, &self.truth, &self.members, report);
             // Some replies are lost.
             if self.random.below(10) > 0 {
                 self.node(id).hand_over_to = reply.hand_over_to;

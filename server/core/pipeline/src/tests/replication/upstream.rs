@@ -30,12 +30,12 @@ fn discarding_the_data_also_discards_the_offset() {
         )
         .unwrap()
     };
-    assert_eq!(roles::held_offset(&client.node), Some(700));
+    assert_eq!(roles::position(&client.node).offset, 700);
     let receiving = begin();
-    assert_eq!(roles::held_offset(&client.node), None, "it is loading");
+    assert!(client.node.loading.is_on());
     receiving.abort(&client.node);
     assert_eq!(replication.goal().position, None);
-    assert_eq!(roles::held_offset(&client.node), Some(0));
+    assert_eq!(roles::position(&client.node).offset, 0);
 }
 
 #[test]
