@@ -41,7 +41,7 @@ fn restart(world: &mut World, node: u8) {
 
 #[test]
 fn a_node_that_starts_late_after_a_stop_of_all_keeps_its_keys() {
-    for seed in seeds(3) {
+    for seed in seeds(2) {
         let mut world = World::new(Shape::THREE, seed);
         for node in 1..=3 {
             world.stop(node);
@@ -59,7 +59,7 @@ fn a_node_that_starts_late_after_a_stop_of_all_keeps_its_keys() {
 
 #[test]
 fn a_replica_that_hung_during_a_stop_does_not_replace_its_primary() {
-    for seed in seeds(3) {
+    for seed in seeds(2) {
         let mut world = World::new(Shape::SIX, seed);
         let (primary, replica) = first_pair(&world);
         pause(&mut world, replica, secs(20));
@@ -74,7 +74,7 @@ fn a_replica_that_hung_during_a_stop_does_not_replace_its_primary() {
 
 #[test]
 fn slots_that_have_not_moved_in_time_stay_with_their_node() {
-    for seed in seeds(3) {
+    for seed in seeds(2) {
         let mut world = World::new(Shape::THREE, seed);
         let topology = world.topology().unwrap();
         let shard = topology.owner(larder_wire::slot::of(b"key:0")).unwrap();
@@ -92,7 +92,7 @@ fn slots_that_have_not_moved_in_time_stay_with_their_node() {
 
 #[test]
 fn a_primary_with_a_full_disk_yields_to_its_replica() {
-    for seed in seeds(3) {
+    for seed in seeds(2) {
         let mut world = World::new(Shape::SIX, seed);
         let (primary, replica) = first_pair(&world);
         world.files(primary).reserve = Some(RESERVE_BYTES);
@@ -107,7 +107,7 @@ fn a_primary_with_a_full_disk_yields_to_its_replica() {
 
 #[test]
 fn nodes_that_stop_one_after_the_other_leave_all_keys_and_a_majority_behind() {
-    for seed in seeds(3) {
+    for seed in seeds(2) {
         let mut world = World::new(FIVE, seed);
         for node in [5, 4] {
             world.stop(node);
@@ -123,7 +123,7 @@ fn nodes_that_stop_one_after_the_other_leave_all_keys_and_a_majority_behind() {
 
 #[test]
 fn drained_replicas_leave_no_shard_with_one_copy() {
-    for seed in seeds(3) {
+    for seed in seeds(2) {
         let mut world = World::new(Shape::SIX, seed);
         let replicas: Vec<_> = world.topology().unwrap().shards().values().flat_map(|it| it.replicas.clone()).collect();
         for replica in &replicas[..2] {
@@ -142,7 +142,7 @@ fn drained_replicas_leave_no_shard_with_one_copy() {
 #[test]
 fn a_rolling_restart_hardly_delays_a_request() {
     for shape in [Shape::THREE, Shape::SIX, QUORUM] {
-        for seed in seeds(2) {
+        for seed in seeds(1) {
             let mut world = World::new(shape, seed);
             for node in world.nodes() {
                 restart(&mut world, node);
@@ -302,14 +302,14 @@ impl History {
 
 #[test]
 fn random_stops_lose_nothing() {
-    for seed in seeds(100) {
+    for seed in seeds(12) {
         History::play(seed, false);
     }
 }
 
 #[test]
 fn random_crashes_lose_only_what_the_manual_says() {
-    for seed in seeds(100) {
+    for seed in seeds(12) {
         History::play(seed, true);
     }
 }

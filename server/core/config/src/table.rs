@@ -203,7 +203,7 @@ settings! {
     cluster_databases: u32 = node("cluster-databases", whole(1, 1, INT)).restart(),
     /// The directory for the node's files.
     dir: PathBuf = node("dir", text("./")).alias(&["data-dir"]).protected(),
-    /// How long a shutdown waits for work in progress.
+    /// How long a stop waits for other nodes to take over, and for replicas to get the last writes. Saving takes its own time.
     shutdown_timeout: Duration = node("shutdown-timeout", timed(SettingUnit::Seconds, 10, 0, INT)),
 
     // Cache rules.
@@ -501,9 +501,9 @@ settings! {
     /// below 1000 count as 1000.
     cluster_node_timeout: Duration =
         row("cluster", "cluster-node-timeout", timed(SettingUnit::Millis, 3000, 0, LONG)).inherited(),
-    /// How long a shard may have no live member until the others take over its slots, without the keys: `10s`, or 0 for
-    /// never. All members of the shard need it. A primary with it stops serving before it has been cut off from most voters
-    /// for that long. Values below 3 seconds count as 3.
+    /// How long a shard may have no live member after a crash until the others take over its slots, without the keys: `10s`,
+    /// or 0 for never. A shard that has stopped in order is awaited. All members of the shard need it. A primary with it stops
+    /// serving before it has been cut off from most voters for that long. Values below 3 seconds count as 3.
     cluster_abandon_after: Option<Duration> =
         cluster("cluster-abandon-after", timed(SettingUnit::Seconds, 0, 0, INT)).inherited(),
     /// Whether a node that stops with the last copy of a shard first moves its slots to the other shards, within

@@ -40,7 +40,7 @@ const NUMBER_LEN_MAX: usize = 48;
 
 impl Retention {
     /// The retention of a key. `by_rule` is what the rule or origin that covers the key says, if anything.
-    pub(super) fn of(facts: KeyFacts<'_>, by_rule: Option<Retention>, eviction: Eviction) -> Retention {
+    pub fn of(facts: KeyFacts<'_>, by_rule: Option<Retention>, eviction: Eviction) -> Retention {
         if let Some(retention) = by_rule {
             return retention;
         }

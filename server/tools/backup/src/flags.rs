@@ -1,5 +1,6 @@
 //! The commands `larder backup` and `larder restore`.
 
+use crate::restore::RestoreOptions;
 use crate::terminal::{self, BackupAction, BackupCommand};
 use clap::{Arg, Command, ValueHint};
 use larder_config::connect_flags;
@@ -17,10 +18,15 @@ pub const RESTORE: Subcommand = Subcommand {
         flags("restore", "Load a backup into a running node, or a cluster of any size")
             .arg(switch("force", "Accept nodes that have keys, and overwrite those that are also in the backup"))
             .arg(switch("as-new", "In a site: restore keys as new writes, which undo later writes and deletions"))
+            .arg(
+                switch("kept", "Restore only missing keys that cannot be loaded again, such as queues and counters")
+                    .conflicts_with("force"),
+            )
     },
     settings: SettingsUse::Read,
     run: |matches, config| {
-        let action = BackupAction::Restore { force: matches.get_flag("force"), as_new: matches.get_flag("as-new") };
+        let [force, as_new, kept] = ["force", "as-new", "kept"].map(|name| matches.get_flag(name));
+        let action = BackupAction::Restore(RestoreOptions { force, as_new, kept });
         Ok(terminal::run(&BackupCommand::of(action, matches), config)?)
     },
 };

@@ -7,6 +7,7 @@ mod backup;
 mod error;
 mod flags;
 mod format;
+mod kept_keys;
 mod location;
 mod nodes;
 mod restore;
@@ -35,7 +36,7 @@ struct Summary {
     pub expired: u64,
     /// Keys that the target's site has rejected, because they were deleted after the backup.
     pub deleted: u64,
-    /// Replicated keys that a restore has left alone, because the target's site has them.
+    /// Keys that a restore has left alone, because the target has them: replicated ones, or any with `--kept`.
     pub kept: u64,
     /// How the copy differs from the original, in sentences without a full stop.
     pub warnings: Vec<String>,

@@ -1,6 +1,7 @@
 //! Sends the items of a file to the nodes that own them, as ordinary commands.
 
 use crate::format::{self, Item, ItemReader};
+use crate::kept_keys::KeptKeys;
 use crate::location::BackupSource;
 use crate::nodes::{RETRY_MAX, RETRY_PAUSE, evicted_keys, has_site, key_count};
 use crate::timestamp::now_ms;
@@ -26,8 +27,19 @@ const ITEM_BYTES_MAX: usize = 1 << 30;
 /// The codes of error replies after which a request may succeed later, or on another node.
 const TEMPORARY_ERRORS: [&str; 6] = ["MOVED ", "CLUSTERDOWN ", "TRYAGAIN ", "LOADING ", "BUSY ", "RATELIMIT "];
 
+/// The flags of `larder restore`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RestoreOptions {
+    /// Whether keys of the nodes are overwritten.
+    pub force: bool,
+    /// Whether keys lose their versions, so that sites take them for new writes.
+    pub as_new: bool,
+    /// Whether only the kept keys that the nodes lack are restored, and no functions or rules.
+    pub kept: bool,
+}
+
 /// Reads a backup or any other RDB file twice: to check it, and to write its keys, functions and rules to the nodes.
-/// Without `force`, they must have no keys. With `as_new`, keys lose their versions, so sites take them for new writes.
+/// Without `force` or `kept`, they must have no keys.
 ///
 /// # Errors
 ///
@@ -35,19 +47,22 @@ const TEMPORARY_ERRORS: [&str; 6] = ["MOVED ", "CLUSTERDOWN ", "TRYAGAIN ", "LOA
 pub fn restore(
     nodes: &mut Nodes,
     from: Location,
-    force: bool,
-    as_new: bool,
+    RestoreOptions { force, as_new, kept }: RestoreOptions,
     progress: &mut dyn FnMut(Progress),
 ) -> Result<Summary, BackupError> {
     let map = nodes.slot_map()?;
     map.check_complete()?;
-    if let (keys @ 1.., false) = (key_count(nodes, &map)?, force) {
+    if let (keys @ 1.., false) = (key_count(nodes, &map)?, force || kept) {
         return Err(BackupError::NotEmpty(keys));
     }
     let mut source = from.open()?;
     let (bytes, mut keys) = (source.size(), 0_u64);
     let mut highest_database = 0_u64;
+    let mut only = kept.then(|| KeptKeys::new(nodes));
     let mut warnings = each_item(&mut *source, &mut |item, offset| {
+        if let (Item::Rule(words), Some(only)) = (&item, &mut only) {
+            only.add_rule(words);
+        }
         if let Item::Key(entry, _) = &item {
             keys += u64::from(entry.guard().is_none());
             if entry.database > highest_database && entry.expiry_ms.is_none_or(|expiry_ms| expiry_ms > now_ms()) {
@@ -70,7 +85,7 @@ pub fn restore(
     };
     let summary = Summary { bytes, warnings, shards: map.primaries.len(), ..Summary::default() };
     let restore =
-        Restore { nodes, map, versions, batch: Vec::new(), batch_bytes: 0, guards: GuardSet::default(), summary };
+        Restore { nodes, map, versions, only, batch: Vec::new(), batch_bytes: 0, guards: GuardSet::default(), summary };
     let restored = restore.run(&mut *source, &mut |done| progress(Progress::Restoring { done, all: keys.max(done) }));
     restored.map_err(|error| BackupError::Incomplete(error.into()))
 }
@@ -279,6 +294,8 @@ struct Restore<'a> {
     nodes: &'a mut Nodes,
     map: SlotOwners,
     versions: VersionUse,
+    /// `None` if everything is restored.
+    only: Option<KeptKeys>,
     batch: Vec<KeyRequests>,
     batch_bytes: usize,
     guards: GuardSet,
@@ -292,7 +309,9 @@ impl Restore<'_> {
         let mut rules = Vec::new();
         each_item(source, &mut |item, _| {
             match item {
+                Item::Key(entry, _) if self.only.as_ref().is_some_and(|only| !only.contains(&entry)) => {}
                 Item::Key(entry, metadata) => self.add_key(*entry, &metadata)?,
+                Item::Library(_) | Item::Rule(_) if self.only.is_some() => {}
                 Item::Library(code) => self.load_library(&code)?,
                 Item::Rule(words) => rules.push(words),
             }
@@ -324,7 +343,7 @@ impl Restore<'_> {
         self.guards.add(&entry);
         let requests = KeyRequests::new(entry, metadata, self.versions, now_ms);
         self.batch_bytes += requests.encoded.len();
-        let is_checked = matches!(requests.purpose, KeyPurpose::CheckedWrite);
+        let is_checked = self.only.is_some() || matches!(requests.purpose, KeyPurpose::CheckedWrite);
         self.batch.push(if is_checked { requests.if_missing() } else { requests });
         if self.batch_bytes >= BATCH_BYTES { self.send_batch() } else { Ok(()) }
     }

@@ -1,7 +1,7 @@
 //! The terminal's side of `larder backup` and `larder restore`: progress, and the result.
 
 use crate::backup::backup;
-use crate::restore::restore;
+use crate::restore::{RestoreOptions, restore};
 use crate::{BackupError, Location, Progress, Summary, nodes};
 use clap::ArgMatches;
 use larder_base::memory;
@@ -27,11 +27,7 @@ pub struct BackupCommand {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BackupAction {
     Backup,
-    /// `force` accepts nodes that have keys. `as_new` leaves out the versions that order writes among sites.
-    Restore {
-        force: bool,
-        as_new: bool,
-    },
+    Restore(RestoreOptions),
 }
 
 impl BackupCommand {
@@ -58,7 +54,7 @@ pub fn run(job: &BackupCommand, config: &Config) -> Result<(), BackupError> {
     };
     let summary = match job.action {
         BackupAction::Backup => backup(&mut nodes, location, &mut show)?,
-        BackupAction::Restore { force, as_new } => restore(&mut nodes, location, force, as_new, &mut show)?,
+        BackupAction::Restore(options) => restore(&mut nodes, location, options, &mut show)?,
     };
     drop(bar);
     // The work is done, even if this cannot be printed.
@@ -94,7 +90,9 @@ fn print(job: &BackupCommand, summary: &Summary, seconds: f64) -> io::Result<()>
     if *expired > 0 {
         writeln!(out, "keys that have expired since the backup: {expired}")?;
     }
-    if *kept > 0 {
+    if *kept > 0 && matches!(job.action, BackupAction::Restore(RestoreOptions { kept: true, .. })) {
+        writeln!(out, "keys that the nodes already have, and keep: {kept}")?;
+    } else if *kept > 0 {
         writeln!(out, "keys that the site already has, and keeps: {kept}. To overwrite them, use --as-new --force")?;
     }
     warnings.iter().try_for_each(|warning| writeln!(io::stderr(), "warning: {warning}"))

@@ -249,7 +249,9 @@ impl AdminConnection {
         loop {
             let nodes = self.nodes()?;
             let Some(node) = nodes.iter().find(|node| node.id == id) else { break };
-            let left = node.slot_count() + u64::from(!node.is_primary);
+            // A replica's shard may be dissolved, which moves its slots.
+            let primary = nodes.iter().find(|other| node.follows.as_ref() == Some(&other.id)).unwrap_or(node);
+            let left = primary.slot_count() + u64::from(!node.is_primary);
             if left == 0 {
                 break;
             }

@@ -2,6 +2,7 @@
 
 use crate::cluster::side_by_side;
 use crate::cluster::status::run_cluster_command;
+use larder_tests::Launch;
 use larder_tests::cluster::{Cluster, WAIT_MAX};
 use std::io::{Read, Write};
 use std::net::TcpListener;
@@ -41,7 +42,11 @@ fn check_returns_empty(cluster: &Cluster, key: &str) {
 fn the_keys_of_a_dead_node_become_misses_and_do_not_return_from_its_snapshot() {
     let _permit = side_by_side();
     let (mut cluster, key) = start_abandoning();
-    cluster.client(2).check("SAVE", "OK");
+    let mut client = cluster.client(2);
+    client.check(&format!("SET {{{key}}}session old EX 600"), "OK");
+    client.check(&format!("RPUSH {{{key}}}queue job"), "1");
+    client.check(&format!("INCRBY {{{key}}}counter 7"), "7");
+    client.check("SAVE", "OK");
     cluster.kill(2);
     cluster.wait_for_log(0, "DATA LOST");
     check_miss(&cluster, &key);
@@ -49,6 +54,20 @@ fn the_keys_of_a_dead_node_become_misses_and_do_not_return_from_its_snapshot() {
     check_returns_empty(&cluster, &key);
     let snapshot = std::fs::read(cluster.data(2).join("dump.rdb")).unwrap_or_default();
     assert!(!snapshot.windows(key.len()).any(|bytes| bytes == key.as_bytes()));
+
+    // The command in the log restores what cannot be loaded again, and overwrites nothing.
+    let mut client = cluster.cluster_client();
+    let mut call =
+        |command: &str, name: &str| client.call(WAIT_MAX, &[command, &format!("{{{key}}}{name}")]).0.as_int();
+    assert_eq!(call("INCR", "counter"), Some(1));
+    let log = cluster.log(2);
+    let advice = log.lines().find_map(|line| line.split_once("again: larder ")).expect("the log has advice").1;
+    let ended = Launch::new().args(advice).run();
+    assert!(ended.status.success(), "{advice}: {}", ended.stderr);
+    assert_eq!(
+        [call("LLEN", "queue"), call("INCR", "counter"), call("EXISTS", "session")],
+        [Some(1), Some(2), Some(0)]
+    );
 }
 
 #[test]

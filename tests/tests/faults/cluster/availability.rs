@@ -127,10 +127,10 @@ fn a_replica_that_restarts_while_disks_are_full_causes_no_error() {
         let replica = cluster.replicas_of(primary)[0];
         check_all_served(&mut cluster, |cluster| {
             disks.iter().for_each(SmallDisk::fill);
-            // The last page of each log still has room, which these changes use up.
+            // Each log has reserved some room, which these changes use up.
             let mut client = cluster.client(primary);
-            let refused =
-                (0..200).find(|rule| client.call(&format!("CACHE.RULE SET {rule:0100}: lease on")).is_error());
+            let refused = (0..200)
+                .find(|rule| client.call(&format!("CACHE.RULE SET {rule}: absent-value {rule:01000}")).is_error());
             assert!(refused.is_some(), "the full disks took all changes");
             cluster.kill(replica);
             cluster.run(replica);
@@ -372,15 +372,18 @@ fn a_primary_that_stops_holds_no_write_for_a_replica_that_hangs() {
         cluster.status_of(primary).is_some_and(|status| !status.in_sync.contains(&replica_id))
     });
     cluster.request_stop(primary);
-    cluster.wait_for_log(primary, "this node serves on until shutdown-timeout");
+    cluster.wait_for_log(primary, "it serves on for up to 8 s");
     client.check("SET key last", "OK");
     client.check("SHUTDOWN ABORT", "ERR The shutdown cannot be aborted: the cluster is replacing this node.");
     cluster.stop(primary);
     let log = cluster.log(primary);
     assert!(!log.contains("writes wait until a replica has caught up"), "{log}");
     assert!(log.contains("this node is stopping with the only complete copy"), "{log}");
-    cluster.run(primary);
+    // The replica lacks the last write, so the shard waits for its primary.
     cluster.resume(replica);
+    thread::sleep(BEYOND_NODE_TIMEOUT);
+    assert!(cluster.client(replica).call("GET key").is_error());
+    cluster.run(primary);
     cluster.wait_until_healthy();
     cluster.client(cluster.primary_of("key")).check("GET key", "last");
 }

@@ -2,9 +2,9 @@
 
 use crate::cluster::load::{StopOnDrop, append_to_the_end};
 use crate::cluster::{side_by_side, under_load};
-use larder_tests::check_duration;
-use larder_tests::cluster::{Cluster, WriteHistory, check_histories};
+use larder_tests::cluster::{Cluster, WAIT_MAX, WriteHistory, check_histories};
 use larder_tests::small_disk::{SmallDisk, with_small_disks};
+use larder_tests::{check_duration, wait_until};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::thread;
@@ -105,17 +105,35 @@ fn a_node_that_cannot_create_its_log_joins_once_it_can() {
     cluster.wait_until_healthy();
 }
 
+#[test]
+#[cfg_attr(missing = "namespaces", ignore = "needs namespaces")]
+fn a_primary_that_cannot_save_yields_its_shard_and_stops() {
+    let _permit = side_by_side();
+    with_small_disks(|| {
+        let mut cluster = Cluster::prepare(3, &[("--cluster-replicas", "2"), ("--save", "3600 1")]);
+        let disk = SmallDisk::mount(&cluster.data(0), 4096);
+        cluster.run_until_settled();
+        assert_eq!(cluster.primary_of("key"), 0);
+        cluster.client(0).check("SET key value", "OK");
+        disk.fill();
+        assert!(cluster.client(0).call("SAVE").is_error());
+        cluster.wait_until("a replica has the shard", |cluster| cluster.primary_of("key") != 0);
+        assert_eq!(cluster.cluster_client().call(WAIT_MAX, &["DEL", "key"]).0.as_int(), Some(1));
+        cluster.request_stop(0);
+        wait_until("it has stopped", || cluster.has_exited(0));
+    });
+}
+
 /// Fills a node's disk, and waits until the node logs the error. A primary goes on serving.
 #[track_caller]
 fn fill(cluster: &Cluster, full: usize, disk: &SmallDisk) {
     disk.fill();
     let other = (full + 1) % 4;
-    let mut wanted = 3;
+    let mut number = 0;
     cluster.wait_until("the node logs the full disk", |cluster| {
-        // Append a log entry without effect: one shard has all nodes either way. The reply is ignored because the full
-        // node may be the leader.
-        wanted = 7 - wanted;
-        cluster.client(other).call(&format!("CLUSTER CHANGE REPLICAS {wanted}"));
+        // These entries use up the room that the log has reserved. The reply is ignored because the full node may be the leader.
+        number += 1;
+        cluster.client(other).call(&format!("ACL SETUSER filler reset ~{number:020000}"));
         cluster.log(full).contains("the cluster's log cannot be written, so the others continue without this node")
     });
 }

@@ -7,8 +7,12 @@ use larder_tests::cluster::{Cluster, WAIT_MAX};
 use larder_tests::{Launch, TestClient, wait_until};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 const KEYS: usize = 600;
+
+/// Longer than it takes to give up a shard of [`CACHE`] after a crash.
+const BEYOND_ABANDONMENT: Duration = Duration::from_secs(6);
 
 /// Shards without replicas, whose keys are given up after the shortest time.
 const CACHE: [(&str, &str); 3] =
@@ -168,12 +172,15 @@ fn a_drain_that_is_repeated_waits_like_the_first() {
 }
 
 #[test]
-fn nodes_that_stop_together_move_no_slot() {
+fn nodes_that_stop_together_move_no_slot_and_wait_for_one_that_starts_late() {
     let _permit = side_by_side();
-    let mut cluster = start_cache(&[("--warm", "yes"), ("--cluster-abandon-after", "30")]);
+    let mut cluster = start_cache(&[("--warm", "yes")]);
     let before = cluster.status().roles();
     cluster.stop_together(&[0, 1, 2]);
-    cluster.run_all();
+    cluster.run(0);
+    cluster.run(1);
+    std::thread::sleep(BEYOND_ABANDONMENT);
+    cluster.run(2);
     cluster.wait_until_healthy();
     assert_eq!(cluster.status().roles(), before);
     for node in 0..3 {
@@ -233,20 +240,51 @@ fn a_shard_whose_members_stop_together_hands_its_slots_over() {
 }
 
 #[test]
-fn slots_that_have_not_moved_in_time_become_misses_at_once() {
+fn slots_that_have_not_moved_in_time_stay_with_their_node() {
     let _permit = side_by_side();
-    let flags = [("--shutdown-timeout", "4"), ("--cluster-abandon-after", "600"), ("--enable-debug-command", "yes")];
+    let flags = [("--shutdown-timeout", "2"), ("--save", "3600 1"), ("--enable-debug-command", "yes")];
     let mut cluster = start_cache(&flags);
     let own = (0..KEYS).find(|number| cluster.primary_of(&format!("key:{number}")) == 1).unwrap();
     cluster.client(1).check("DEBUG MOVE-STOP cleared", "OK");
     cluster.stop(1);
     assert!(cluster.log(1).contains("slots have not moved within shutdown-timeout"));
-    cluster.client(0).check(&format!("GET key:{own}"), "nil");
-    fill(&mut cluster.client(0), "value");
-    cluster.client(0).check(&format!("DEL key:{own}"), "1");
+    std::thread::sleep(BEYOND_ABANDONMENT);
+    cluster.client(0).check_matches(&format!("GET key:{own}"), "CLUSTERDOWN*");
     cluster.run(1);
-    cluster.wait_until_healthy();
-    cluster.client(1).check(&format!("GET key:{own}"), "nil");
+    wait_until_even(&cluster, 3);
+    check_keys(&mut cluster.client(0));
+}
+
+#[test]
+fn a_cluster_of_five_shrinks_to_three_with_all_keys_and_a_majority_to_spare() {
+    let _permit = side_by_side();
+    let mut cluster = Cluster::start(5, &[&CACHE[..], &[("--shutdown-timeout", "40")]].concat());
+    fill(&mut cluster.client(0), "value");
+    for node in [4, 3, 2] {
+        cluster.stop(node);
+        check_keys(&mut cluster.client(0));
+    }
+    assert_eq!(slots_of(&cluster, 0) + slots_of(&cluster, 1), 16_384);
+}
+
+#[test]
+fn drained_replicas_take_a_shard_with_them() {
+    let _permit = side_by_side();
+    let cluster = Cluster::start(6, &[("--cluster-replicas", "1"), ("--routing", "forward")]);
+    fill(&mut cluster.client(0), "value");
+    let drain = |node| {
+        Launch::new().args(&format!("cluster drain {} --at {}", cluster.address(node), cluster.address(0))).run()
+    };
+    let replica = |skipped| (0..6).flat_map(|node| cluster.replicas_of(node)).nth(skipped).unwrap();
+    for node in [replica(0), replica(1)] {
+        let ended = drain(node);
+        assert!(ended.status.success(), "{}", ended.stderr);
+    }
+    cluster.wait_until("two shards have two copies each", |cluster| {
+        let primaries: Vec<_> = (0..6).filter(|node| slots_of(cluster, *node) > 0).collect();
+        primaries.len() == 2 && primaries.iter().all(|node| cluster.replicas_of(*node).len() == 1)
+    });
+    check_keys(&mut cluster.client(0));
 }
 
 /// Three shards that may not evict, and are too full for two to hold all keys.
