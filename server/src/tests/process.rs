@@ -467,7 +467,11 @@ impl Process {
         if is_saved {
             self.folder.0.lock().snapshot = file;
         }
-        self.engine.saves.end(&is_saved.then_some(changes).ok_or(SaveError::Thread(io::ErrorKind::StorageFull.into())));
+        let result = &is_saved.then_some(changes).ok_or(SaveError::Thread(io::ErrorKind::StorageFull.into()));
+        match occasion {
+            Occasion::Background => self.engine.saves.end_in_background(result),
+            Occasion::Seal | Occasion::Exit => self.engine.saves.end(result),
+        };
         (self.is_save_due, self.saved_at) = (!is_saved, self.network.time());
         match occasion {
             Occasion::Background => {}

@@ -58,6 +58,26 @@ fn a_node_that_starts_late_after_a_stop_of_all_keeps_its_keys() {
 }
 
 #[test]
+fn any_four_of_six_nodes_are_a_majority_after_stops_in_quick_succession() {
+    for away in [[1, 2], [3, 4], [5, 6]] {
+        let mut world = World::new(Shape::SIX, larder_testing::seed());
+        world.run_for(secs(3));
+        for node in 1..=6 {
+            world.stop(node);
+            world.run_for(ms(200));
+        }
+        world.wait_for_exit(&world.nodes());
+        let started_ms = world.network.time().as_millis() as u64;
+        for node in (1..=6).filter(|node| !away.contains(node)) {
+            world.start(node);
+        }
+        world.run_until("a start is in the log", secs(10), |world| {
+            world.topology().unwrap().nodes().values().any(|node| node.facts.incarnation > started_ms)
+        });
+    }
+}
+
+#[test]
 fn a_replica_that_hung_during_a_stop_does_not_replace_its_primary() {
     for seed in seeds(2) {
         let mut world = World::new(Shape::SIX, seed);

@@ -205,7 +205,8 @@ fn a_node_that_cannot_save_does_not_exit() {
     node.terminate();
     wait_until("the node logs that it keeps running", || node.log().contains("so the node keeps running"));
     node.check("GET a", "one");
-    node.check_matches("SET b 1", "MISCONF *");
+    // As in Redis, only a failed background save stops writes.
+    node.check("SET b 1", "OK");
     node.check_matches("SHUTDOWN", "ERR Errors trying to SHUTDOWN. Check logs.");
     fs::remove_dir(&temp_file).expect("it is empty");
     node.terminate();

@@ -286,7 +286,8 @@ impl Stop {
             actions.push(LifeAction::ExplainKeptSlots);
         }
         if has_time && impact.should_wait() {
-            actions.extend((!before.should_wait()).then_some(LifeAction::ExplainWait(impact)));
+            let has_new_reason = !before.should_wait() || before.is_vote_needed != impact.is_vote_needed;
+            actions.extend(has_new_reason.then_some(LifeAction::ExplainWait(impact)));
             return true;
         }
         facts.has_successor && has_time_for_decision

@@ -231,14 +231,20 @@ impl SnapshotSaver {
         Ok(())
     }
 
+    /// Like [`SnapshotSaver::end`] for a snapshot in the background. As in Redis, only its failure stops writes.
+    pub fn end_in_background(&self, result: &Result<u64, SaveError>) -> bool {
+        self.problems.set(DiskProblem::Snapshot, result.as_ref().is_err_and(|error| !error.is_outrun()));
+        self.end(result)
+    }
+
     /// Records the result, which has the change count at the start of the snapshot. Returns whether another one is
     /// scheduled.
     pub fn end(&self, result: &Result<u64, SaveError>) -> bool {
         let mut state = self.state.lock();
-        self.problems.set(DiskProblem::Snapshot, result.as_ref().is_err_and(|error| !error.is_outrun()));
         state.took = state.running.take().map(|started| started.elapsed());
         match result {
             Ok(changes) => {
+                self.problems.set(DiskProblem::Snapshot, false);
                 state.count += 1;
                 state.failed = None;
                 state.last_s = self.clock.now_ms() / 1000;

@@ -161,6 +161,12 @@ fn carry_out(engine: &Engine, action: LifeAction, facts: &LifeFacts) {
             engine.life.notify(false);
         }
         LifeAction::Close => {
+            if facts.is_stop_unrecorded {
+                tracing::warn!(
+                    "no majority of the voters has recorded this stop. If they hang or are cut off, or a replica does, start \
+                     this node before they return: otherwise they take the stop for a crash"
+                );
+            }
             if facts.is_loading {
                 // The data is incomplete, also once a resync is aborted.
                 engine.life.skip_save();

@@ -48,7 +48,7 @@ pub fn save(engine: &Engine) -> Result<Result<(), SaveError>, SaveInProgress> {
         return Err(SaveInProgress);
     }
     engine.saves.begin()?;
-    Ok(run_save(engine, |begin| begin()).0)
+    Ok(end_in_foreground(engine, run_save(engine, |begin| begin())))
 }
 
 /// Like [`save`], for a caller outside the barrier that stops the node. It waits for other snapshots, which may lack the last
@@ -64,7 +64,7 @@ pub fn save_for_stop(engine: &Engine) -> Result<(), SaveError> {
         std::thread::sleep(snapshot::BUSY_PAUSE);
     }
     engine.saves.has_new_records.store(false, Relaxed);
-    let saved = run_save(engine, |begin| snapshot::begin_when_free(engine, begin)).0;
+    let saved = end_in_foreground(engine, run_save(engine, |begin| snapshot::begin_when_free(engine, begin)));
     engine.saves.is_stop_waiting.store(false, Relaxed);
     saved
 }
@@ -80,23 +80,27 @@ pub fn save_in_background(engine: &Engine) -> Result<(), SaveInProgress> {
     let spawned = std::thread::Builder::new().name("larder-save".into()).spawn(move || {
         // With few cores, clients come first.
         process::lower_thread_priority();
-        while run_save(&owned, |begin| snapshot::begin_when_free(&owned, begin)).1
+        while owned.saves.end_in_background(&run_save(&owned, |begin| snapshot::begin_when_free(&owned, begin)))
             && !owned.is_stopping()
             && owned.saves.begin().is_ok()
         {}
     });
     if let Err(error) = spawned {
-        engine.saves.end(&Err(SaveError::Thread(error)));
+        engine.saves.end_in_background(&Err(SaveError::Thread(error)));
     }
     Ok(())
 }
 
-/// Returns the result, and whether another snapshot is scheduled. `exclusively` must run its argument while nothing else
-/// runs.
+fn end_in_foreground(engine: &Engine, result: Result<u64, SaveError>) -> Result<(), SaveError> {
+    engine.saves.end(&result);
+    result.map(drop)
+}
+
+/// Returns the change count that the snapshot has. `exclusively` must run its argument while nothing else runs.
 fn run_save<'a>(
     engine: &'a Engine,
     mut exclusively: impl FnMut(StartSnapshot<'a, '_>) -> Option<StartedSnapshot<'a>>,
-) -> (Result<(), SaveError>, bool) {
+) -> Result<u64, SaveError> {
     let _span = tracing::info_span!("snapshot save").entered();
     let path = PathBuf::from(&engine.settings.dbfilename());
     let started = Instant::now();
@@ -124,9 +128,7 @@ fn run_save<'a>(
     {
         aof::date_like_snapshot(engine, &log);
     }
-    let result = result.map(|written| written.changes);
-    let again = engine.saves.end(&result);
-    (result.map(drop), again)
+    result.map(|written| written.changes)
 }
 
 /// Whether writes are refused because the disk cannot store them.

@@ -1,6 +1,7 @@
 //! A node's role in its shard: its primary, its data, and the replicas that form a quorum.
 
 use crate::{databases, notifications, roles, saving};
+use larder_base::files::FileIoError;
 use larder_cluster::id::{Id, ShardId};
 use larder_cluster::in_sync::InSyncTracker;
 use larder_cluster::topology::TopologyChange;
@@ -78,7 +79,6 @@ impl ShardRole {
         self.stopped_in = view.own_shard().and_then(|shard| shard.stopped_in);
         self.was_in_sync = view.own_shard().is_some_and(|shard| shard.in_sync.contains(&view.me));
         if roles::switch_role(engine, target.clone()) {
-            former_primary.into_iter().for_each(|id| engine.replication.set_former_primary(id));
             engine.announce(NodeEvent::RoleChanged);
             match (target, view.shard) {
                 (Some((host, port)), _) => tracing::info!(%host, port, "now a replica of its shard's primary"),
@@ -87,6 +87,10 @@ impl ShardRole {
             }
         }
         apply_lead(engine, view);
+        // The statement of the new epoch is no data, so it comes before this.
+        if let Some(id) = former_primary {
+            engine.replication.set_former_primary(id);
+        }
         roles::settle_data(engine);
         if engine.clients.holds_writes_for(WriteHold::StreamEnd) && !engine.replication.has_ended() {
             engine.clients.hold_writes(WriteHold::StreamEnd, false);
@@ -102,7 +106,12 @@ impl ShardRole {
             if was_removed_with_data || view.topology.has_abandoned_data(view.me) {
                 return set_data_aside(engine);
             }
-            return discard_data(engine);
+            discard_data(engine);
+            // Other nodes have these keys, so a later start has nothing to set aside.
+            if !engine.replication.is_replaying() {
+                saving::flush::empty_snapshot(engine).unwrap_or_else(log_kept_snapshot);
+            }
+            return;
         }
         let is_free = is_member && !view.is_outdated && view.shard.is_none() && !view.topology.shards().is_empty();
         if before != view.shard && !std::mem::take(&mut self.keeps_data) {
@@ -244,6 +253,11 @@ fn discard_data(engine: &Engine) {
 
 /// Like [`discard_data`], for keys that no other node may have. Their snapshot gets another name.
 fn set_data_aside(engine: &Engine) {
+    let has_unsaved_keys = engine.store.has_keys_beside(None) && engine.saves.status(engine.change_count()).changes > 0;
+    if has_unsaved_keys && !engine.loading.is_on() && !engine.settings.save().is_empty() {
+        // A failure is logged, and leaves the previous snapshot.
+        let _ = saving::save(engine);
+    }
     discard_data(engine);
     // A snapshot that is being loaded is set aside afterwards.
     if !engine.replication.is_replaying() {
@@ -260,10 +274,12 @@ fn set_snapshot_aside(engine: &Engine) {
             engine.ports.announced(),
             path.display()
         ),
-        Err(failure) => {
-            tracing::error!("the discarded keys may return at the next start; repair this, and run SAVE: {failure}");
-        }
+        Err(failure) => log_kept_snapshot(failure),
     }
+}
+
+fn log_kept_snapshot(failure: FileIoError) {
+    tracing::error!("the discarded keys may return at the next start; repair this, and run SAVE: {failure}");
 }
 
 /// Whether the node's data belongs to a shard that it has left, as that of its files may.

@@ -246,6 +246,8 @@ impl AdminConnection {
         }
         let mut bar = ProgressBar::of_things();
         let (mut most, mut last, mut since, mut last_shown) = (0, 0, Instant::now(), String::new());
+        // The node that answers may learn of the drain a moment after the leader.
+        let mut has_begun = false;
         loop {
             let nodes = self.nodes()?;
             let Some(node) = nodes.iter().find(|node| node.id == id) else { break };
@@ -255,7 +257,9 @@ impl AdminConnection {
             if left == 0 {
                 break;
             }
-            if self.details().is_ok_and(|details| !details.leaving.contains(&id)) {
+            let is_leaving = self.details().map_or(true, |details| details.leaving.contains(&id));
+            has_begun |= is_leaving || since.elapsed() > EXPLAIN_AFTER;
+            if has_begun && !is_leaving {
                 let why = move_refusal(&nodes, job).map_or(String::new(), |why| format!(", since {why}"));
                 return Err(AdminError::CannotDrain(format!("the drain of {} was cancelled{why}", node.address)));
             }

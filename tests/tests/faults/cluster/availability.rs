@@ -373,6 +373,10 @@ fn a_primary_that_stops_holds_no_write_for_a_replica_that_hangs() {
     });
     cluster.request_stop(primary);
     cluster.wait_for_log(primary, "it serves on for up to 8 s");
+    // That is more than the sockets hold.
+    for _ in 0..16 {
+        client.check(&format!("SET key {}", "x".repeat(1 << 20)), "OK");
+    }
     client.check("SET key last", "OK");
     client.check("SHUTDOWN ABORT", "ERR The shutdown cannot be aborted: the cluster is replacing this node.");
     cluster.stop(primary);

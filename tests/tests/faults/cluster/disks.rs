@@ -116,7 +116,7 @@ fn a_primary_that_cannot_save_yields_its_shard_and_stops() {
         assert_eq!(cluster.primary_of("key"), 0);
         cluster.client(0).check("SET key value", "OK");
         disk.fill();
-        assert!(cluster.client(0).call("SAVE").is_error());
+        cluster.client(0).call("BGSAVE");
         cluster.wait_until("a replica has the shard", |cluster| cluster.primary_of("key") != 0);
         assert_eq!(cluster.cluster_client().call(WAIT_MAX, &["DEL", "key"]).0.as_int(), Some(1));
         cluster.request_stop(0);

@@ -251,8 +251,9 @@ fn slots_that_have_not_moved_in_time_stay_with_their_node() {
     std::thread::sleep(BEYOND_ABANDONMENT);
     cluster.client(0).check_matches(&format!("GET key:{own}"), "CLUSTERDOWN*");
     cluster.run(1);
-    wait_until_even(&cluster, 3);
-    check_keys(&mut cluster.client(0));
+    let mut client = cluster.client(0);
+    wait_until("the node serves again", || !client.call(&format!("GET key:{own}")).is_error());
+    check_keys(&mut client);
 }
 
 #[test]
@@ -265,6 +266,21 @@ fn a_cluster_of_five_shrinks_to_three_with_all_keys_and_a_majority_to_spare() {
         check_keys(&mut cluster.client(0));
     }
     assert_eq!(slots_of(&cluster, 0) + slots_of(&cluster, 1), 16_384);
+}
+
+#[test]
+fn shards_that_lack_their_replicas_take_slots_and_no_old_snapshot_stays_behind() {
+    let _permit = side_by_side();
+    let mut cluster = start_cache(&[("--shutdown-timeout", "25"), ("--save", "3600 1")]);
+    cluster.client(0).call("CLUSTER CHANGE REPLICAS 1");
+    let mut stopping = cluster.client(1);
+    stopping.check("SAVE", "OK");
+    stopping.send("SHUTDOWN NOSAVE");
+    wait_until("the node has stopped", || cluster.has_exited(1));
+    assert_eq!(slots_of(&cluster, 1), 0);
+    check_keys(&mut cluster.client(0));
+    let snapshot = std::fs::read(cluster.data(1).join("dump.rdb")).unwrap();
+    assert!(!snapshot.windows(4).any(|bytes| bytes == b"key:"));
 }
 
 #[test]

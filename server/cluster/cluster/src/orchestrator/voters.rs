@@ -106,8 +106,9 @@ pub(super) fn has_departed(node: &ClusterNode) -> bool {
 /// replaced if possible, and otherwise keeps its vote, since with fewer voters the next failure would weigh more. The voters
 /// become fewer only
 ///
-/// * if the nodes that stay up would be no majority, or silent voters are lost. Three remain, so that the cluster can start
-///   again without any one node. One is enough if the others have `departed`.
+/// * if the nodes that stay up would be no majority, and others have `departed`. Those with data keep their votes, so that the
+///   cluster can start again without any of them.
+/// * if silent voters are lost. Three remain.
 /// * if a smaller set survives the loss of any zone, while the larger one does not.
 pub(super) fn choose_voters(
     view: &OrchestratorView<'_>,
@@ -147,15 +148,19 @@ pub(super) fn choose_voters(
     let count = (alive.len() + silent.len()).min(justified).min(view.settings().voters_max);
     let silent_nodes = || silent.iter().map(|number| numbered.get(number));
     let lost = silent_nodes().flatten().filter(|(id, _)| view.is_lost(*id)).count();
-    let count_min = if silent_nodes().all(|node| node.is_some_and(|(_, node)| departed(node))) { 1 } else { 3 };
+    let awaited = silent_nodes().filter(|node| node.is_none_or(|(_, node)| !departed(node))).count();
     let count = match alive.len() {
         0 => count,
-        staying => count.min((2 * staying - 1).max(count_min)).min((staying + silent.len() - lost).max(3)),
+        staying => {
+            count.min((2 * staying - 1).max((staying + awaited) | 1)).min((staying + silent.len() - lost).max(3))
+        }
     };
     let count = count - usize::from(count.is_multiple_of(2) && count > 0);
     // A stopping node can still commit the change.
     silent.sort_by_key(|number| {
-        numbered.get(number).map_or((true, true), |(id, _)| (!view.is_alive(*id), view.is_lost(*id)))
+        numbered
+            .get(number)
+            .map_or((true, true, true), |(id, node)| (view.is_lost(*id), departed(node), !view.is_alive(*id)))
     });
     let missing = count.saturating_sub(alive.len());
     let mut chosen = spread_over_zones(alive, count);

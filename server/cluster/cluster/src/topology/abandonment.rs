@@ -96,7 +96,11 @@ impl Topology {
     }
 
     pub(super) fn stop_shard(&mut self, index: u64, id: ShardId, epoch: u64, last: u64) -> Result<(), ChangeError> {
+        // The orchestrator starts its own moves again later, but not those of an operator.
+        let mut manual_moves = self.moves.clone();
+        manual_moves.retain(|slot, _| self.manual_slots.contains(*slot));
         self.suspend_shard(index, id, epoch)?;
+        self.moves.append(&mut manual_moves);
         self.get_shard(id)?.stopped_in = Some(last);
         Ok(())
     }

@@ -21,7 +21,11 @@ pub fn import(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     cx.session.cluster.import_source = Some(source);
     cx.session.log_in_node(SessionKind::SlotImport);
     cx.engine.cluster.add_import(source, &cx.session.client);
-    cx.session.durable.chosen = Some(Durability::Quorum);
+    // A shard that lacks all its replicas has no quorum, and no other member that could be promoted without the keys.
+    let view = view(cx)?;
+    let is_alone =
+        view.own_shard().is_some_and(|shard| shard.replicas.is_empty() && !view.topology.has_write_quorum(shard));
+    cx.session.durable.chosen = Some(if is_alone { Durability::Async } else { Durability::Quorum });
     cx.reply.ok();
     REPLIED
 }

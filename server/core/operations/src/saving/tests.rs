@@ -493,7 +493,7 @@ fn writes_are_refused_while_snapshots_fail() {
         client.run("SET a 1").starts_with("-MISCONF Redis is configured to save RDB snapshots")
     };
     client.node.saves.begin().unwrap();
-    client.node.saves.end(&Err(SaveError::Panicked));
+    client.node.saves.end_in_background(&Err(SaveError::Panicked));
     assert!(refused(&mut client));
     assert!(client.run("PING").starts_with("-MISCONF "));
     client.check("GET a", "$-1");
@@ -779,7 +779,7 @@ fn a_snapshot_that_panics_has_ended() {
     let node = OnDisk::new("broken");
     let saves = &node.client.node.saves;
     saves.begin().unwrap();
-    let (result, _) = run_save(&node.client.node, |_| panic!("this is the test's"));
+    let result = end_in_foreground(&node.client.node, run_save(&node.client.node, |_| panic!("this is the test's")));
     assert!(matches!(result, Err(SaveError::Panicked)));
     assert!(!saves.is_running() && !node.path.exists());
 }
@@ -790,12 +790,12 @@ fn a_snapshot_that_began_before_a_flush_does_not_bring_its_keys_back() {
     node.client.run("SET a 1");
     let engine = node.client.node.clone();
     engine.saves.begin().unwrap();
-    let (result, _) = run_save(&engine, |begin| {
+    let result = run_save(&engine, |begin| {
         let started = begin();
         node.client.check("FLUSHALL", "+OK");
         started
     });
-    result.unwrap();
+    end_in_foreground(&engine, result).unwrap();
     assert!(loaded(&fs::read(&node.path).unwrap()).is_empty());
 }
 

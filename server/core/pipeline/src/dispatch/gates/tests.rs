@@ -92,7 +92,7 @@ fn with_closed(gate: Gate) -> (TestClient, Option<TestClient>, &'static str) {
         Gate::Disk => {
             client.check("CONFIG SET save '3600 1'", "+OK");
             client.node.saves.begin().unwrap();
-            client.node.saves.end(&Err(SaveError::Panicked));
+            client.node.saves.end_in_background(&Err(SaveError::Panicked));
             "-MISCONF"
         }
         Gate::Replication => {
