@@ -15,7 +15,7 @@ use std::time::Duration;
 /// The time between two steps of a node that starts or stops.
 const STEP_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Advances the node's life until it closes. Whoever closes it otherwise has to unpark this thread.
+/// Advances the state machine until the node stops. A caller of [`Engine::stop`] has to unpark this thread.
 pub fn run(engine: &Engine) {
     engine.life.set_thread();
     while !engine.is_stopping() {
@@ -141,15 +141,15 @@ fn carry_out(engine: &Engine, action: LifeAction, facts: &LifeFacts) {
             slots = slot_count(engine),
             "handing the slots over to other shards before the stop (cluster-hand-over)"
         ),
-        LifeAction::ExplainKeptSlots => {
-            match engine.cluster.move_refusal(Duration::MAX).filter(|_| facts.are_heirs_full) {
-                Some(refusal) => tracing::warn!("this node keeps the rest of its slots, since {refusal}"),
-                None => tracing::warn!(
-                    "{} slots have not moved within shutdown-timeout, and stay with this node",
-                    slot_count(engine)
-                ),
+        LifeAction::ExplainKeptSlots => match engine.cluster.move_refusal(Duration::MAX) {
+            Some(refusal) if facts.are_heirs_full => {
+                tracing::warn!("this node keeps the rest of its slots, since {refusal}")
             }
-        }
+            _ => tracing::warn!(
+                "{} slots have not moved within shutdown-timeout, and stay with this node",
+                slot_count(engine)
+            ),
+        },
         LifeAction::ExplainImpact(impact) => explain_impact(engine, impact),
         LifeAction::SealAndSave => seal(engine),
         LifeAction::Resume => {

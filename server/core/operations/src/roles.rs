@@ -82,6 +82,9 @@ pub fn position(engine: &Engine) -> CopyPosition {
     // Only the marks of the former primary have all changes, so its data beats any that a replica has saved. Its kept keys
     // are those of its snapshot, as in Redis Cluster.
     let is_corrected = view.is_primary && replication.completeness() == Completeness::Corrected;
-    let epoch = view.own_shard().filter(|_| is_corrected).map_or(written_in, |shard| shard.epoch);
+    let epoch = match view.own_shard() {
+        Some(shard) if is_corrected => shard.epoch,
+        _ => written_in,
+    };
     CopyPosition { epoch, is_final: false, offset }
 }

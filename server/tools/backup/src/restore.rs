@@ -192,7 +192,7 @@ impl KeyRequests {
         Self { key, database, encoded: Vec::new(), commands: Vec::new(), purpose }
     }
 
-    fn new(entry: RdbEntry, metadata: &EntryMetadata, versions: VersionUse, now_ms: u64) -> Self {
+    fn new(entry: RdbEntry, metadata: &EntryMetadata, versions: VersionUse, replaces: bool, now_ms: u64) -> Self {
         let purpose = if entry.guard().is_some() { KeyPurpose::Guard } else { KeyPurpose::Write };
         let mut requests = Self::empty(entry.key, entry.database, purpose);
         let (expiry, payload) = (entry.expiry_ms.unwrap_or(0).to_string(), format::payload(&entry.value));
@@ -204,7 +204,8 @@ impl KeyRequests {
             // Before it has its version, the value would count as a new write, and replace newer ones in other sites.
             requests.add_keyless("MULTI");
         }
-        requests.add("RESTORE", [expiry.as_bytes(), &payload, b"REPLACE", b"ABSTTL"].into_iter().chain(usage));
+        let replace = replaces.then_some(&b"REPLACE"[..]);
+        requests.add("RESTORE", [expiry.as_bytes(), &payload, b"ABSTTL"].into_iter().chain(replace).chain(usage));
         if let RdbValue::String(marker) = &entry.value
             && metadata.is_negative
             && version.is_none()
@@ -341,7 +342,8 @@ impl Restore<'_> {
             return Ok(());
         }
         self.guards.add(&entry);
-        let requests = KeyRequests::new(entry, metadata, self.versions, now_ms);
+        // With `--kept`, a key that a client creates after the lookup fails the restore, and is not overwritten.
+        let requests = KeyRequests::new(entry, metadata, self.versions, self.only.is_none(), now_ms);
         self.batch_bytes += requests.encoded.len();
         let is_checked = self.only.is_some() || matches!(requests.purpose, KeyPurpose::CheckedWrite);
         self.batch.push(if is_checked { requests.if_missing() } else { requests });

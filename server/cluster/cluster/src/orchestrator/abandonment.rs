@@ -37,7 +37,10 @@ pub(super) fn decide(view: &OrchestratorView<'_>, members: &MemberNumbers) -> Ve
 }
 
 fn is_dead(view: &OrchestratorView<'_>, shard: &Shard) -> bool {
-    let Some(delay) = view.topology.abandon_delay(shard).filter(|_| shard.stopped_in.is_none()) else { return false };
+    if shard.stopped_in.is_some() {
+        return false;
+    }
+    let Some(delay) = view.topology.abandon_delay(shard) else { return false };
     let runs_other_version =
         |id: Id| view.orchestrator.other_version_at.get(&id).is_some_and(|at| view.now.saturating_sub(*at) <= delay);
     shard.data_holders().all(|id| view.has_failed(id) && view.silence(id) > delay && !runs_other_version(id))

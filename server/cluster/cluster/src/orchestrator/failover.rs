@@ -65,12 +65,13 @@ fn unrecorded_stop(view: &OrchestratorView<'_>, shard: &Shard) -> Option<u64> {
 /// Chooses the primary of a shard that has stopped in order in the epoch `last`. A copy that lacks the last write is
 /// chosen only once the primary is back without it.
 fn successor_after_stop(view: &OrchestratorView<'_>, shard: &Shard, last: u64) -> Option<Id> {
-    let position = |id: Id| view.position(id).filter(|_| view.stays_up(id));
+    let position = |id: Id| if view.stays_up(id) { view.position(id) } else { None };
     let has_last_write = |id: &Id| position(*id).is_some_and(|position| position.is_final && position.epoch == last);
     let replica = shard.replicas.iter().copied().find(has_last_write);
     let Some(own) = position(shard.primary) else {
         // A primary that is starting keeps its role.
-        return replica.filter(|_| view.has_failed(shard.primary) || view.is_stopping(shard.primary));
+        let is_away = view.has_failed(shard.primary) || view.is_stopping(shard.primary);
+        return if is_away { replica } else { None };
     };
     let has_later_replica = shard.replicas.iter().filter_map(|id| position(*id)).any(|other| other.epoch > last);
     if has_last_write(&shard.primary) && !has_later_replica {
@@ -144,12 +145,12 @@ fn best_replica(view: &OrchestratorView<'_>, shard: &Shard) -> Option<Id> {
 fn most_complete_member(view: &OrchestratorView<'_>, shard: &Shard) -> Option<Id> {
     let (mut reported, mut silent) = (Vec::new(), Vec::new());
     for id in shard.members() {
-        match view.state(id).filter(|_| view.is_alive(id)) {
-            Some(state) => {
+        match view.state(id) {
+            Some(state) if view.is_alive(id) => {
                 reported.push((Reverse(state.loaded_position()?), view.is_leaving(id), id != shard.primary, id))
             }
-            None if view.absence(id) > view.settings().grace_period => silent.push(id),
-            None => return None,
+            _ if view.absence(id) > view.settings().grace_period => silent.push(id),
+            _ => return None,
         }
     }
     let was_in_sync = |id: &Id| shard.quorum_members.contains(id);

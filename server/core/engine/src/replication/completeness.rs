@@ -58,7 +58,10 @@ impl Replication {
     /// Tells the replicas of a shard that no write follows in this epoch. Returns whether the stream has grown.
     pub fn end_stream(&self) -> bool {
         let state = self.state.lock();
-        let Some(lead) = state.lead.filter(|_| state.is_active && !state.has_ended) else { return false };
+        if !state.is_active || state.has_ended {
+            return false;
+        }
+        let Some(lead) = state.lead else { return false };
         drop(state);
         self.append_capability(format!("{FINAL_PREFIX}{}", lead.epoch).as_bytes());
         self.state.lock().has_ended = true;

@@ -218,7 +218,10 @@ impl Replication {
 impl ReplicationState {
     /// Makes the primary's epoch the provenance of what follows in the stream.
     fn state_lead(&mut self) {
-        let Some(lead) = self.lead.filter(|_| self.dormancy.is_none() && self.upstream.is_none()) else { return };
+        if self.dormancy.is_some() || self.upstream.is_some() {
+            return;
+        }
+        let Some(lead) = self.lead else { return };
         let next = Provenance::Shard(lead);
         if std::mem::replace(&mut self.provenance, next) != next && self.is_active {
             let mut bytes = Vec::new();
