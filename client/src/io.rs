@@ -17,7 +17,10 @@ use std::time::{Duration, Instant};
 pub(crate) use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::{AbortHandle, JoinHandle};
 #[cfg(feature = "cache")]
-pub(crate) use tokio::{runtime::Handle, sync::oneshot};
+pub(crate) use tokio::{
+    runtime::Handle,
+    sync::{OwnedRwLockReadGuard, RwLock, oneshot},
+};
 
 /// Waits until a point in time. Returns immediately if it has passed.
 pub(crate) async fn sleep_until(time: Instant) {

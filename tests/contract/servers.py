@@ -16,6 +16,7 @@ from larder_cluster import Cluster, Node, free_ports
 PREFIX = "c::"
 SHARDS = 3
 LINK_BYTES_PER_SECOND = 800_000
+DISTANT_SECONDS = 0.15
 ORIGIN_SECONDS = 2.5
 ORIGINS = """
 [origin.slow]
@@ -43,10 +44,11 @@ class SlowOrigin(BaseHTTPRequestHandler):
 
 
 class SlowLink:
-    """Passes each connection on at a limited rate, or after `is_cut` not at all."""
+    """Passes each connection on at a limited rate, or after `is_cut` not at all. Requests are `delay` seconds late."""
 
-    def __init__(self, target: int) -> None:
+    def __init__(self, target: int, delay: float) -> None:
         self.target = target
+        self.delay = delay
         self.is_cut = False
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.sockets = [self.listener]
@@ -55,17 +57,26 @@ class SlowLink:
     def _accept(self) -> None:
         with contextlib.suppress(OSError):
             while True:
-                pair = [self.listener.accept()[0], socket.create_connection(("127.0.0.1", self.target))]
-                self.sockets += pair
-                for ends in pair, pair[::-1]:
-                    threading.Thread(target=self._pass, args=ends, daemon=True).start()
+                self._connect(self.listener.accept()[0])
 
-    def _pass(self, source: socket.socket, sink: socket.socket) -> None:
+    def _connect(self, client: socket.socket) -> None:
+        try:
+            server = socket.create_connection(("127.0.0.1", self.target))
+        except ConnectionError:
+            client.close()
+            return
+        self.sockets += [client, server]
+        for direction in (client, server, self.delay), (server, client, 0):
+            threading.Thread(target=self._pass, args=direction, daemon=True).start()
+
+    def _pass(self, source: socket.socket, sink: socket.socket, delay: float) -> None:
         with contextlib.suppress(OSError):
             while data := source.recv(16_384):
+                time.sleep(delay)
                 if not self.is_cut:
                     sink.sendall(data)
                 time.sleep(len(data) / LINK_BYTES_PER_SECOND)
+        with contextlib.suppress(OSError):
             sink.shutdown(socket.SHUT_RDWR)
 
     def close(self) -> None:
@@ -155,9 +166,9 @@ def start(kind: str, larder: Path, redis: Path, children: Children, stack: conte
         origins.write_text(ORIGINS.format(port=stack.enter_context(slow_origin())))
         flags += ["--origins", str(origins)]
     node = Node(children, redis if kind == "redis" else larder, *flags).start()
-    if kind != "slow":
+    if kind not in ("slow", "distant"):
         return Servers([node], [node.port])
-    link = stack.enter_context(contextlib.closing(SlowLink(node.port)))
+    link = stack.enter_context(contextlib.closing(SlowLink(node.port, DISTANT_SECONDS if kind == "distant" else 0)))
     return Servers([node], [link.listener.getsockname()[1]], link)
 
 

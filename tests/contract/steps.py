@@ -75,6 +75,8 @@ class Player:
                 await eventually(lambda: self.step(rest, expected))
             case [("a" | "b") as name, "copies", key]:
                 await eventually(lambda: self.check_copy(name, key))
+            case [("a" | "b") as name, "writes", key, value]:
+                await eventually(lambda: self.check_write(name, key, value))
             case [("a" | "b") as name, *rest]:
                 await self.call(self.processes[name], rest, expected)
             case ["finish", name, value]:
@@ -124,6 +126,12 @@ class Player:
         await self.step(["count-requests"], None)
         assert await self.processes[name].call("burst", key, 400) != on_wire("loaded"), "the key is not cached"
         await self.step(["requests-below", "10"], None)
+
+    async def check_write(self, name: str, key: str, value: str) -> None:
+        """Asks the server whether it has arrived, since Spring's put does not say."""
+        before = await asyncio.to_thread(self.servers.calls, "set", "cache.set")
+        await self.step([name, "set", key, value], None)
+        assert await asyncio.to_thread(self.servers.calls, "set", "cache.set") > before, "no write has arrived"
 
     async def call(self, process: Process, words: list[str], expected: str | None) -> None:
         options = dict(word.split("=", 1) for word in words if "=" in word)

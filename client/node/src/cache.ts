@@ -111,11 +111,11 @@ export class Cache<C extends Codec = JSON> {
     const closed = this.#closer.signal;
     this.#options = withDefaults(DEFAULTS, options);
     this.#prefix = String(driver.keyPrefix ?? "") + this.#options.prefix;
-    this.#deletions = new Removals((key) => this.#nodeOf(key).send(["DEL", key]), closed);
+    this.#deletions = new Removals((key) => this.#nodeOf(key).remove(["DEL", key]), closed);
     const connect = driver.connect?.bind(driver, (address) => !this.#nodes.get(address)?.outage);
     const broadcast = connect && new Broadcast(connect, this.#options.serverTimeoutMs);
     this.#invalidations = new Removals((tag) => {
-      if (!broadcast) return this.#nodeOf(tag).send(["CACHE.INVALIDATE", tag]);
+      if (!broadcast) return this.#nodeOf(tag).remove(["CACHE.INVALIDATE", tag]);
       return broadcast.invalidate(tag, this.#nodes.values().find((node) => node.outage)?.outage);
     }, closed);
     const onRecovery = () => void Promise.all([this.#deletions.repeat(), this.#invalidations.repeat()]);
@@ -172,14 +172,14 @@ export class Cache<C extends Codec = JSON> {
   async set(key: string, value: unknown, options?: LoadOptions): Promise<boolean> {
     const call = this.#call(key, ignore, options);
     const entry = this.#entryOf(call, value);
-    const node = this.#nodeOf(call.key);
     const plainSet = (error: unknown) => {
       if (!isUnknownCommand(error)) throw error;
-      return node.send(["SET", call.key, entry.text, "PX", this.#jittered(entry.ttlMs)]);
+      return this.#nodeOf(call.key).send(["SET", call.key, entry.text, "PX", this.#jittered(entry.ttlMs)]);
     };
+    const write = () => this.#nodeOf(call.key).send(["CACHE.SET", call.key, ...this.#argumentsOf(entry)]).catch(plainSet);
     this.#forget(call.key);
     try {
-      await node.send(["CACHE.SET", call.key, ...this.#argumentsOf(entry)]).catch(plainSet);
+      await this.#deletions.change(call.key, write);
       return true;
     } catch (error) {
       this.#offline(error);

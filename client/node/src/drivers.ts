@@ -16,7 +16,8 @@ export type Command = [name: string, key: string, ...args: string[]];
 
 export interface Driver {
   keyPrefix: string | Buffer | undefined;
-  send(command: Command): Promise<unknown>;
+  /** The signal withdraws a command from a queue that later commands could pass. */
+  send(command: Command, signal?: AbortSignal): Promise<unknown>;
   /** The address of the key's primary. Empty outside a cluster, and while the topology is unknown. */
   addressOf(key: string): string;
   isConnected(address: string): boolean;
@@ -184,7 +185,10 @@ function nodeRedis(client: NodeRedis): Driver {
   const spares = new Map<string, Connection>();
   const addressOf = (key: string) => client.slots?.[slotOf(key)]?.master.address ?? "";
   const nodeAt = (address: string) => (client.masters ? client.masters.find((node) => node.address === address)?.client : client);
-  const route = (command: Command) => client.sendCommand(...(client.masters ? [command[1], false] : []), command, COMMAND_OPTIONS);
+  const route = (command: Command, abortSignal?: AbortSignal) => {
+    const options = abortSignal ? { ...COMMAND_OPTIONS, abortSignal } : COMMAND_OPTIONS;
+    return client.sendCommand(...(client.masters ? [command[1], false] : []), command, options);
+  };
   const open = (node: NodeRedis, isSubscriber = false) => {
     const options = { socket: { ...node.options.socket, reconnectStrategy: false }, clientSideCache: undefined };
     const own = node.duplicate(isSubscriber ? { ...options, RESP: 2, maintNotifications: "disabled" } : options);
@@ -220,11 +224,11 @@ function nodeRedis(client: NodeRedis): Driver {
       return open(node, isSubscriber);
     },
     keyPrefix: client._keyPrefix,
-    send(command) {
+    send(command, signal) {
       if (database === undefined && !client.masters && client.isOpen) askDatabase().catch(ignore);
       const spare = spares.size > 0 && client.isOpen && spares.get(addressOf(command[1]));
-      if (spare && spare.isOpen) return spare.send(command).catch(onRedirect(() => route(command)));
-      if (command[0] !== "SET" && command[0] !== "CACHE.SET") return route(command);
+      if (spare && spare.isOpen) return spare.send(command).catch(onRedirect(() => route(command, signal)));
+      if (command[0] !== "SET" && command[0] !== "CACHE.SET") return route(command, signal);
       if (command[0] === "SET" && !nodeAt(addressOf(command[1]))?.isReady) return Promise.reject(new Error("the connection is lost"));
       queuedSets++;
       return route(command).finally(() => queuedSets--);

@@ -73,6 +73,16 @@ export class Node {
     return this.outage ? Promise.reject(this.outage) : this.watch(command[1], this.context.driver.send(command), onLateReply);
   }
 
+  /** Sends a removal, and withdraws it if it fails. From the client's queue, it would later erase a new value. */
+  async remove(command: Command): Promise<void> {
+    if (this.outage) throw this.outage;
+    const withdrawal = new AbortController();
+    await this.watch(command[1], this.context.driver.send(command, withdrawal.signal)).catch((error: unknown) => {
+      withdrawal.abort();
+      throw error;
+    });
+  }
+
   /** Waits for the reply to a command on `key`, but only as long as the breaker is closed. */
   watch<T>(key: string, reply: Promise<T>, onLateReply?: (reply: T) => void): Promise<T> {
     return new Promise((resolve, reject) => {

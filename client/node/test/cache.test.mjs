@@ -175,6 +175,24 @@ function suite(library) {
     ok(!hasEnded);
   });
 
+  const shortBackoff = library === "ioredis" ? { retryStrategy: () => 3000 } : { defaults: { socket: { reconnectStrategy: 3000 } } };
+
+  onServer("removals in the client's queue spare a later write", { client: shortBackoff }, async ({ server, admin, client, cache }) => {
+    ok(await isCaching(cache));
+    const isReady = () => client.isReady ?? client.status === "ready";
+    await server.kill();
+    await until(() => !isReady());
+    const remove = () => Promise.all([cache.delete("k"), cache.invalidate("t")]).then(() => true, ignore);
+    const removal = until(remove);
+    await until(() => cache.errors.length);
+    await server.restart();
+    await removal;
+    ok(await cache.set("k", "new", { tags: ["t"] }));
+    await until(isReady);
+    await client.ping();
+    equal(await admin.get("k"), '"new"');
+  });
+
   test("an invalidation that waits for a silent shard holds up no other shard", async (t) => {
     const { cache, primaries, kept } = await newCluster(t, 3, IMPATIENT);
     for (const { admin } of primaries) await admin.config("SET", "forward-timeout", NEVER_MS);
@@ -447,6 +465,13 @@ function suite(library) {
     equal(await load.result, 1);
     server.resume();
     await until(() => admin.get("k"));
+  });
+
+  onServer("a write ends the repetition of a refused deletion", {}, async ({ admin, cache }) => {
+    await admin.acl("SETUSER", "default", "-del");
+    await rejects(cache.delete("k"), /NOPERM/);
+    ok(await cache.set("k", "new"));
+    equal(await cache.getOrLoad("k", unexpected), "new");
   });
 
   onServer("a refused removal hides the key until it succeeds", {}, async ({ admin, cache }) => {

@@ -15,6 +15,7 @@ import threading
 import weakref
 from collections import Counter, deque
 from collections.abc import Callable, Iterable
+from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import KW_ONLY, dataclass, field
@@ -193,6 +194,9 @@ class Core:
         self.flights: dict[bytes, list[Flight]] = {}
         self.leases: dict[tuple[bytes, int], tuple[Flight, float]] = {}
         self.jobs: set[object] = set()
+        # What callers are changing, as the pending commands that each change covers, and the command being repeated.
+        self.changes: dict[int, AbstractSet[Command]] = {}
+        self.repeating: dict[Command, Signal] = {}
         # By prefix, size and age.
         self.copies: dict[tuple[str, int, float], LocalCopies] = {}
 
@@ -628,15 +632,15 @@ class Core:
         return False
 
     async def _write(self, request: Request, data: bytes) -> None:
-        deletion: list[Command] = [("DEL", request.key)]
+        deletion = {("DEL", request.key)}
         try:
-            await self._confirm(("CACHE.SET", request.key, data, *request.options(data)), deletion)
+            await self._change(("CACHE.SET", request.key, data, *request.options(data)), deletion)
         except ResponseError as error:
             if not is_refused(error):
                 raise
             if request.tags and isinstance(error, NoPermissionError):
                 raise
-            await self._confirm(("SET", request.key, data, *request.expiry(data)), deletion)
+            await self._change(("SET", request.key, data, *request.expiry(data)), deletion)
 
     async def delete(self, *keys: bytes) -> bool:
         await self.overtake(keys)
@@ -669,7 +673,7 @@ class Core:
             try:
                 if self.pending and monotonic() - self.failing_since.get(name, math.inf) >= DELETE_WAIT:
                     raise Unavailable("a shard is down or read-only")
-                return int(await self._confirm((name, *targets), [(name, target) for target in targets]))
+                return int(await self._change((name, *targets), {(name, target) for target in targets}))
             except Unavailable as error:
                 forgotten = sum(not self.remember((name, target)) for target in targets)
                 since = min(since, self.server.outage(targets[0]) or since, self.failing_since.get(name, since))
@@ -680,7 +684,26 @@ class Core:
                     raise Unavailable(f"the cache server has not confirmed {name}; {fate}") from error
             await self.runtime.sleep(PROBE_INTERVAL)
 
-    async def _confirm(self, command: Command, covered: list[Command]) -> Any:
+    def _change(self, command: Command, covered: AbstractSet[Command]) -> Work[Any]:
+        return self.in_turn(covered, lambda: self._confirm(command, covered))
+
+    async def in_turn[T](self, covered: AbstractSet[Command], change: Callable[[], Work[T]]) -> T:
+        """Runs a change while none of the commands that it covers is repeated, since that could erase a later write."""
+        number = tick()
+        try:
+            with self.lock:
+                self.changes[number] = covered
+                repetitions = [done for command, done in self.repeating.items() if command in covered]
+            for done in repetitions:
+                await self.runtime.wait(done, DELETE_WAIT)
+                if not done.done():
+                    raise Unavailable("the cache server has not answered an earlier removal")
+            return await change()
+        finally:
+            with self.lock:
+                self.changes.pop(number, None)
+
+    async def _confirm(self, command: Command, covered: AbstractSet[Command]) -> Any:
         """Runs a command. Unless the server is unavailable, the commands that it covers are no longer pending."""
         asked = tick()
         try:
@@ -714,13 +737,26 @@ class Core:
         await self.runtime.sleep(PROBE_INTERVAL + len(self.pending) / PENDING_MAX / 2)
         failed = set()
         for command in self.pending.copy():
-            if command in self.pending and command[0] not in failed and not self.server.outage(command[1]):
+            if command[0] not in failed and not self.server.outage(command[1]):
                 try:
-                    await self._confirm(command, [command])
+                    await self._replay_one(command)
                 except Unavailable:
                     failed.add(command[0])
                 except RedisError as error:
                     self.report(error)
+
+    async def _replay_one(self, command: Command) -> None:
+        """Leaves the command to a caller whose change covers it."""
+        with self.lock:
+            if command not in self.pending or any(command in covered for covered in self.changes.values()):
+                return
+            done = self.repeating[command] = Signal()
+        try:
+            await self._confirm(command, {command})
+        finally:
+            with self.lock:
+                self.repeating.pop(command, None)
+            done.set_result(None)
 
 
 cores: weakref.WeakSet[Core] = weakref.WeakSet()

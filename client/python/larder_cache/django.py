@@ -76,9 +76,18 @@ class _Guarded:
         """If a write fails, `get_or_set` does not return the value that it should have replaced."""
         core = self.core
         names = [key.encode() for key in ([keys] if isinstance(keys, str) else keys)]
+
+        async def send() -> Any:
+            result = self.call(method, keys, *arguments)
+            with core.lock:
+                for name in names:
+                    core.pending.pop(("DEL", name), None)
+                    core.doubtful.discard(name)
+            return result
+
         run(core.overtake(names))
         try:
-            result = self.call(method, keys, *arguments)
+            return run(core.in_turn({("DEL", name) for name in names}, send))
         except FAULTS:
             for name in names:
                 if name in core.loaded:
@@ -86,11 +95,6 @@ class _Guarded:
                 elif len(core.doubtful) < PENDING_MAX:
                     core.doubtful.add(name)
             raise
-        with core.lock:
-            for name in names:
-                core.pending.pop(("DEL", name), None)
-                core.doubtful.discard(name)
-        return result
 
     def call(self, method: Any, keys: Any, *arguments: Any) -> Any:
         server = self.core.server

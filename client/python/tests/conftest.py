@@ -1,4 +1,5 @@
 import itertools
+import threading
 from contextlib import ExitStack, closing
 
 import django
@@ -7,9 +8,9 @@ import redis
 import redis.asyncio
 from django.conf import settings
 from redis.crc import key_slot
-from support import HOST, PATIENT, Blocking, Node, until
+from support import HOST, PATIENT, Blocking, Call, Node, until
 
-from larder_cache import AsyncCache, Cache, _core, _runtime
+from larder_cache import AsyncCache, Cache, _core, _runtime, _server
 
 settings.configure(ALLOWED_HOSTS=["*"], ROOT_URLCONF="django_site", SECRET_KEY="test")
 django.setup()
@@ -108,3 +109,30 @@ def waiting(monkeypatch):
 
         monkeypatch.setattr(runtime, "wait", wait)
     return callers
+
+
+@pytest.fixture
+def write_beside_repetition(node, monkeypatch, waiting):
+    """Restarts the node, and holds a repeated deletion back until a write has ended or waits for it."""
+    held = []
+    released = threading.Event()
+
+    async def call(self, *command, original=_server.Server.call):
+        if command[0] == "DEL":
+            held.append(command)
+            while not released.is_set():
+                await self.runtime.sleep(0.01)
+        return await original(self, *command)
+
+    def run(write):
+        monkeypatch.setattr(_server.Server, "call", call)
+        node.start()
+        until(lambda: held)
+        writing = Call(write)
+        until(lambda: waiting or writing.done())
+        released.set()
+        writing.result()
+        until(lambda: node.calls("del"))
+
+    yield run
+    released.set()

@@ -161,6 +161,9 @@ class Blocking:
 
         return self.run(self.cache.get_or_load(key, load, **kwargs))
 
+    def set(self, key, value):
+        return self.run(self.cache.set(key, value))
+
     def delete(self, key):
         return self.run(self.cache.delete(key))
 

@@ -69,6 +69,14 @@ def test_only_reads_and_sets_of_the_listed_keys_are_spared(either):
     until(lambda: not either.client.exists("shop:1:a") and backend.get("b") == "kept")
 
 
+def test_the_deletion_after_a_failed_write_spares_the_next(node, write_beside_repetition):
+    backend = LarderCache(node.url, params(node, True))
+    node.kill()
+    backend.set("k", "lost")
+    write_beside_repetition(lambda: backend.set("k", "new"))
+    assert backend.get("k") == "new"
+
+
 def test_a_lost_session_write_raises(node):
     with override_settings(CACHES={"default": params(node, True)}):
         session = SessionStore()

@@ -63,6 +63,16 @@ def test_a_deletion_waits_for_a_restart(node, connect, monkeypatch):
     assert deletion.result() is False
 
 
+def test_a_write_waits_for_the_repetition_of_a_deletion(node, connect, monkeypatch, write_beside_repetition):
+    monkeypatch.setattr("larder_cache._core.DELETE_WAIT", 0.1)
+    cache = connect(node)
+    node.kill()
+    with pytest.raises(Unavailable, match="background"):
+        cache.delete("k")
+    write_beside_repetition(lambda: cache.set("k", "new"))
+    assert node.client.get("k") == b'"new"'
+
+
 def test_a_dead_shard_affects_only_its_keys(cluster, library, connect):
     first, second, dead = cluster
     clients = (library.RedisCluster(HOST, first.port), library.Redis(host=HOST, port=first.forward_port))

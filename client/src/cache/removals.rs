@@ -3,7 +3,7 @@
 use super::server::{CacheServer, join_in_batches, may_pass};
 use crate::command::{Cmd, cmd};
 use crate::error::Error;
-use crate::io;
+use crate::io::{self, OwnedRwLockReadGuard, RwLock};
 use crate::options::Address;
 use crate::resp::Bytes;
 use std::collections::HashMap;
@@ -60,11 +60,20 @@ struct FailedRemoval {
     at: Instant,
     cause: Error,
     attempts: u32,
+    /// Updates share this lock. A repetition has it alone, since it could otherwise arrive later and erase a new value.
+    turns: Arc<RwLock<()>>,
 }
+
+/// Keeps a pending removal from being repeated.
+pub(super) type Turn = OwnedRwLockReadGuard<()>;
 
 impl PendingRemovals {
     fn lock(&self) -> MutexGuard<'_, RemovalQueue> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn turns(&self, removal: &Removal) -> Option<Arc<RwLock<()>>> {
+        self.lock().failures.get(removal).map(|failure| Arc::clone(&failure.turns))
     }
 
     /// The server has confirmed an update that was sent at this time.
@@ -92,6 +101,13 @@ impl CacheServer {
         }
     }
 
+    /// If the removal is pending, waits until it is not being repeated, for as long as an update may wait.
+    pub(super) async fn take_turn(&self, removal: &Removal) -> Result<Option<Turn>, Error> {
+        let Some(turns) = self.pending_removals.turns(removal) else { return Ok(None) };
+        let deadline = self.update_deadline(&removal.command())?;
+        io::with_deadline(deadline, turns.read_owned()).await.map(Some).ok_or(Error::TimedOut { may_have_run: false })
+    }
+
     /// The nodes that the removal of a group reaches even if it fails: a cluster's primaries that are up.
     fn live_shards(&self) -> Vec<Address> {
         let map = self.client().map();
@@ -111,7 +127,10 @@ impl CacheServer {
                 let live = self.live_shards();
                 queue.groups.get_or_insert((live.clone(), cause.clone())).0.retain(|address| live.contains(address));
             }
-            queue.failures.insert(removal, FailedRemoval { at: Instant::now(), cause: cause.clone(), attempts: 0 });
+            let turns = queue.failures.remove(&removal).map(|earlier| earlier.turns).unwrap_or_default();
+            queue
+                .failures
+                .insert(removal, FailedRemoval { at: Instant::now(), cause: cause.clone(), attempts: 0, turns });
             if !std::mem::replace(&mut queue.has_task, true) {
                 self.client().dialer.spawn(repeat_all(Arc::downgrade(self)));
             }
@@ -146,12 +165,17 @@ impl CacheServer {
     }
 
     async fn repeat(&self, removal: Removal) {
+        let Some(turns) = self.pending_removals.turns(&removal) else { return };
+        let _alone = turns.write().await;
         let sent_at = Instant::now();
-        let count_attempt = |failure: &mut FailedRemoval| {
-            failure.attempts += 1;
-            failure.attempts
+        let attempts = match self.pending_removals.lock().failures.get_mut(&removal) {
+            Some(failure) if Arc::ptr_eq(&failure.turns, &turns) => {
+                failure.attempts += 1;
+                failure.attempts
+            }
+            // An update has ended it meanwhile.
+            _ => return,
         };
-        let Some(attempts) = self.pending_removals.lock().failures.get_mut(&removal).map(count_attempt) else { return };
         if self.run_in_background(removal.command()).await.is_ok() || attempts >= ATTEMPTS_MAX {
             self.pending_removals.confirm(&removal, sent_at);
         }

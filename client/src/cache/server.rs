@@ -100,8 +100,18 @@ impl CacheServer {
         Instant::now() + self.client().dialer.options.timeout.max(self.breakers.timeout)
     }
 
-    /// Runs a command that has no fallback. The client's timeout counts from the start of an outage, so updates outlast a
-    /// short one and fail at once in a long one.
+    /// The client's timeout counts from the start of an outage, so updates outlast a short one and fail at once in a long one.
+    pub(super) fn update_deadline(&self, command: &Cmd) -> Result<Instant, Error> {
+        let timeout = self.client().dialer.options.timeout;
+        let outage = self.breakers.route(command.first_key()).health.outage().clone();
+        match outage {
+            Some(outage) if outage.silent_since.elapsed() >= timeout => Err(outage.cause),
+            Some(outage) => Ok(outage.silent_since + timeout),
+            None => Ok(Instant::now() + timeout),
+        }
+    }
+
+    /// Runs a command that has no fallback.
     pub(super) async fn update(&self, command: Cmd) -> Result<Reply, Error> {
         let fills: Vec<_> = {
             let fills = self.unleased_fills.lock().unwrap_or_else(PoisonError::into_inner);
@@ -110,15 +120,9 @@ impl CacheServer {
         for (_, fill) in fills {
             fill.closed().await;
         }
-        let timeout = self.client().dialer.options.timeout;
-        let outage = self.breakers.route(command.first_key()).health.outage().clone();
-        let since = match outage {
-            Some(outage) if outage.silent_since.elapsed() >= timeout => return Err(outage.cause),
-            Some(outage) => outage.silent_since,
-            None => Instant::now(),
-        };
+        let deadline = self.update_deadline(&command)?;
         loop {
-            let attempt = async { Some(self.run_until([command.clone()], since + timeout, true).await) };
+            let attempt = async { Some(self.run_until([command.clone()], deadline, true).await) };
             // A silent primary would keep the request beyond its failover.
             let rerouted = async {
                 self.breakers.wait_for_successor(command.first_key()).await;

@@ -1,6 +1,6 @@
 //! Changes of cached values. They reach the server, this process's copies, and its loads in progress.
 
-use super::removals::Removal;
+use super::removals::{Removal, Turn};
 use super::server::{CacheServer, is_unknown_command};
 use super::{CacheInner, Cacheable, Loaded};
 use crate::error::Error;
@@ -17,6 +17,8 @@ struct Update<'a, V: Cacheable> {
     removal: Removal,
     sent_at: Instant,
     result: Result<(), Error>,
+    /// Released only after `drop` has recorded the result.
+    turn: Option<Turn>,
 }
 
 impl<V: Cacheable> Drop for Update<'_, V> {
@@ -67,8 +69,13 @@ impl<V: Cacheable> CacheInner<V> {
     ) -> Result<Reply, Error> {
         self.forget(&removal);
         let cause = Error::TimedOut { may_have_run: true };
-        let mut update = Update { cache: self, server, removal, sent_at: Instant::now(), result: Err(cause) };
-        let reply = request.await;
+        let mut update =
+            Update { cache: self, server, removal, sent_at: Instant::now(), result: Err(cause), turn: None };
+        let reply = async {
+            update.turn = server.take_turn(&update.removal).await?;
+            request.await
+        }
+        .await;
         update.result = reply.as_ref().map(drop).map_err(Error::clone);
         reply
     }

@@ -221,8 +221,9 @@ public final class LarderCacheWriter implements RedisCacheWriter, AutoCloseable 
     /** It follows each miss of a plain {@code @Cacheable}, so it never waits for an outage to end. */
     private CompletableFuture<Void> write(String name, byte[] key, byte[] value, Duration ttl) {
         copies.drop(List.of(key));
-        return loads.overtake(Removal.ofKey(key))
-                .thenCompose(ready -> server.send(setCommand(key, value, ttl)))
+        var removal = Removal.ofKey(key);
+        return loads.overtake(removal)
+                .thenCompose(ready -> removals.change(removal, () -> server.send(setCommand(key, value, ttl))))
                 .handle((reply, error) -> {
                     if (error == null) {
                         statistics.incPuts(name);

@@ -5,9 +5,11 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.function.Supplier;
 
 /** Runs evictions. Those that an outage prevents are repeated until they succeed, and their keys bypass the server. */
 final class Removals {
@@ -17,13 +19,19 @@ final class Removals {
     private static final long CLEAR_MS_MAX = 2000;
     private static final int PENDING_MAX = 100_000;
     private static final int BATCH_MAX = 500;
+    private static final int ALL_TURNS = Integer.MAX_VALUE;
 
     private final Server server;
     private final boolean failsUnconfirmed;
-    /** Each with a token of its latest failure. Only a command that is sent after that failure clears it. */
-    private final Map<Removal, Object> pendingKeys = new ConcurrentHashMap<>();
-    private final Map<Removal, Object> pendingPatterns = new ConcurrentHashMap<>();
+    private final Map<Removal, Pending> pendingKeys = new ConcurrentHashMap<>();
+    private final Map<Removal, Pending> pendingPatterns = new ConcurrentHashMap<>();
     private final AtomicBoolean isRepeating = new AtomicBoolean();
+
+    /**
+     * The failure is a token of the latest one: only a command that began after it ends the removal. A caller's change
+     * takes one turn, and a repetition takes all, since it could otherwise arrive later and erase a new value.
+     */
+    private record Pending(Object failure, Semaphore turns) { }
 
     Removals(Server server, LarderCacheProperties properties) {
         this.server = server;
@@ -35,12 +43,18 @@ final class Removals {
                 || !pendingPatterns.isEmpty() && pendingPatterns.keySet().stream().anyMatch(each -> each.mayCover(key));
     }
 
+    /** Sends a command that replaces or removes all that the removal covers. If that is pending, a success ends it. */
+    <T> CompletableFuture<T> change(Removal removal, Supplier<CompletableFuture<T>> send) {
+        Pending pending = pendingOf(removal).get(removal);
+        return pending == null ? send.get() : inTurn(removal, pending, 1, send);
+    }
+
     /** Returns the number of removed keys, which is 1 for a whole prefix, and 0 if the removal is still pending. */
     long remove(Removal removal) {
         long start = System.nanoTime();
         while (true) {
             try {
-                return Server.await(attempt(removal));
+                return Server.await(change(removal, () -> attempt(removal)));
             } catch (Unavailable error) {
                 boolean isRemembered = remember(removal, PENDING_MAX);
                 long now = System.nanoTime();
@@ -67,16 +81,17 @@ final class Removals {
         }
     }
 
-    private Map<Removal, Object> pendingOf(Removal removal) {
+    private Map<Removal, Pending> pendingOf(Removal removal) {
         return removal.isPattern() ? pendingPatterns : pendingKeys;
     }
 
     private boolean remember(Removal removal, int limit) {
-        Map<Removal, Object> pending = pendingOf(removal);
+        Map<Removal, Pending> pending = pendingOf(removal);
         if (pending.size() >= limit && !pending.containsKey(removal)) {
             return false;
         }
-        pending.put(removal, new Object());
+        pending.compute(removal, (same, earlier) ->
+                new Pending(new Object(), earlier == null ? new Semaphore(ALL_TURNS, true) : earlier.turns()));
         startRepeating();
         return true;
     }
@@ -101,7 +116,7 @@ final class Removals {
         for (Removal removal : pendingKeys.keySet()) {
             Node node = server.nodeOf(removal.bytes());
             if (node != null && !node.isDown()) {
-                batch.add(attempt(removal).exceptionally(this::reportRefusal));
+                batch.add(repeat(removal));
             }
             if (batch.size() == BATCH_MAX) {
                 batch.forEach(CompletableFuture::join);
@@ -109,9 +124,35 @@ final class Removals {
             }
         }
         for (Removal removal : pendingPatterns.keySet()) {
-            batch.add(attempt(removal).exceptionally(this::reportRefusal));
+            batch.add(repeat(removal));
         }
         batch.forEach(CompletableFuture::join);
+    }
+
+    private CompletableFuture<Long> repeat(Removal removal) {
+        Pending pending = pendingOf(removal).get(removal);
+        CompletableFuture<Long> nothing = CompletableFuture.completedFuture(0L);
+        if (pending == null) {
+            return nothing;
+        }
+        Supplier<CompletableFuture<Long>> unlessEnded = () -> {
+            Pending current = pendingOf(removal).get(removal);
+            return current != null && current.turns() == pending.turns() ? attempt(removal) : nothing;
+        };
+        return inTurn(removal, pending, ALL_TURNS, unlessEnded).exceptionally(this::reportRefusal);
+    }
+
+    private <T> CompletableFuture<T> inTurn(
+            Removal removal, Pending pending, int turns, Supplier<CompletableFuture<T>> send) {
+        Runnable waitForTurn = () -> pending.turns().acquireUninterruptibly(turns);
+        return CompletableFuture.runAsync(waitForTurn, Thread::startVirtualThread)
+                .thenCompose(ready -> send.get())
+                .whenComplete((reply, error) -> {
+                    if (error == null) {
+                        pendingOf(removal).remove(removal, pending);
+                    }
+                    pending.turns().release(turns);
+                });
     }
 
     private Long reportRefusal(Throwable error) {
@@ -126,13 +167,13 @@ final class Removals {
     }
 
     private CompletableFuture<Long> attempt(Removal removal) {
-        Object failure = pendingOf(removal).get(removal);
+        Pending pending = pendingOf(removal).get(removal);
         CompletableFuture<Long> count = removal.isPattern()
                 ? CompletableFuture.supplyAsync(() -> clear(removal), server.executor)
                 : server.send("DEL", removal.bytes()).thenApply(reply -> (Long) reply.get(0));
         return count.whenComplete((removed, error) -> {
-            if (failure != null && (error == null || ErrorReply.isRefusal(error))) {
-                pendingOf(removal).remove(removal, failure);
+            if (pending != null && error != null && ErrorReply.isRefusal(error)) {
+                pendingOf(removal).remove(removal, pending);
             }
         });
     }
