@@ -111,6 +111,10 @@ impl Bus {
         for (name, rules) in users {
             topology.apply(1, &TopologyChange::SetUser { name, rules })?;
         }
+        // The record is saved with the users, since the node's next start could not tell an edit without it.
+        if !topology.users().is_empty() {
+            topology.record_configured_users(self.identity.node, &shared::configured(&self.engine));
+        }
         Ok(topology)
     }
 }

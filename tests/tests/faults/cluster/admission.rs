@@ -392,6 +392,18 @@ fn the_default_user_follows_requirepass_and_its_line_in_turn() {
 }
 
 #[test]
+fn an_edit_counts_for_a_founder_that_was_killed_as_soon_as_it_had_founded() {
+    let _permit = side_by_side();
+    let mut cluster = Cluster::prepare(1, &[NO_REPLICAS]);
+    cluster.set(0, "--requirepass", "first");
+    cluster.run(0);
+    cluster.wait_for_log(0, "founded a cluster");
+    restart_with(&mut cluster, 0, "--requirepass", "second");
+    wait_for_login(&cluster, "second");
+    assert!(!accepts(&cluster, 0, "first"));
+}
+
+#[test]
 fn the_founders_users_are_no_edit_when_another_node_gets_them() {
     let _permit = side_by_side();
     let mut cluster = Cluster::prepare(1, &[NO_REPLICAS]);

@@ -74,6 +74,12 @@ impl Topology {
         let is_current = users_digest == self.users_digest();
         ensure(is_current, || ChangeError::User("the users have changed meanwhile; try again"))?;
         self.set_users(edits)?;
+        self.record_configured_users(node, configured);
+        Ok(())
+    }
+
+    /// Records a node's configuration, whose edits the users already have. Outside the log, this is only for the first topology.
+    pub fn record_configured_users(&mut self, node: Id, configured: &UserRules) {
         let known = self.edits_known_since(Some(node));
         let recorded = self.configured_users(node).cloned();
         let mut applied = configured.clone();
@@ -90,7 +96,6 @@ impl Topology {
         let position = if has_read_users { self.edit_log.position() } else { 0 };
         self.remove_user_configuration(node);
         self.user_configurations.entry(configured.clone()).or_default().insert(node, position);
-        Ok(())
     }
 
     /// Forgets the configuration of a node that leaves the cluster.
