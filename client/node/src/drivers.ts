@@ -16,7 +16,7 @@ export type Command = [name: string, key: string, ...args: string[]];
 
 export interface Driver {
   keyPrefix: string | Buffer | undefined;
-  /** The signal withdraws a command from a queue that later commands could pass. */
+  /** On node-redis, aborting the signal removes an unsent command from the client's queue. */
   send(command: Command, signal?: AbortSignal): Promise<unknown>;
   /** The address of the key's primary. Empty outside a cluster, and while the topology is unknown. */
   addressOf(key: string): string;

@@ -73,7 +73,7 @@ export class Node {
     return this.outage ? Promise.reject(this.outage) : this.watch(command[1], this.context.driver.send(command), onLateReply);
   }
 
-  /** Sends a removal, and withdraws it if it fails. From the client's queue, it would later erase a new value. */
+  /** Sends a removal, and withdraws it if it fails. If it stayed in the client's queue, it could erase a later write. */
   async remove(command: Command): Promise<void> {
     if (this.outage) throw this.outage;
     const withdrawal = new AbortController();

@@ -194,8 +194,9 @@ class Core:
         self.flights: dict[bytes, list[Flight]] = {}
         self.leases: dict[tuple[bytes, int], tuple[Flight, float]] = {}
         self.jobs: set[object] = set()
-        # What callers are changing, as the pending commands that each change covers, and the command being repeated.
+        # The callers' running changes, each with the removals that it makes unnecessary.
         self.changes: dict[int, AbstractSet[Command]] = {}
+        # The pending command that is being repeated, with a signal for its end.
         self.repeating: dict[Command, Signal] = {}
         # By prefix, size and age.
         self.copies: dict[tuple[str, int, float], LocalCopies] = {}
@@ -688,7 +689,7 @@ class Core:
         return self.in_turn(covered, lambda: self._confirm(command, covered))
 
     async def in_turn[T](self, covered: AbstractSet[Command], change: Callable[[], Work[T]]) -> T:
-        """Runs a change while none of the commands that it covers is repeated, since that could erase a later write."""
+        """Runs a change so that it overlaps no repetition of the covered commands, which could erase a new value."""
         number = tick()
         try:
             with self.lock:
@@ -746,7 +747,7 @@ class Core:
                     self.report(error)
 
     async def _replay_one(self, command: Command) -> None:
-        """Leaves the command to a caller whose change covers it."""
+        """Repeats a pending command, unless a caller's running change covers it."""
         with self.lock:
             if command not in self.pending or any(command in covered for covered in self.changes.values()):
                 return

@@ -28,8 +28,9 @@ final class Removals {
     private final AtomicBoolean isRepeating = new AtomicBoolean();
 
     /**
-     * The failure is a token of the latest one: only a command that began after it ends the removal. A caller's change
-     * takes one turn, and a repetition takes all, since it could otherwise arrive later and erase a new value.
+     * A removal that has failed. {@code failure} identifies its latest failure, and only a command that began after
+     * that ends the removal. A caller's change takes one of the {@code turns}. A repetition takes all of them, since
+     * it could otherwise arrive later and erase a new value.
      */
     private record Pending(Object failure, Semaphore turns) { }
 
